@@ -48,7 +48,10 @@ impl Browser {
         let process = Command::new("sh")
             .args(["-c", START])
             .arg(program)
-            .args(["--headless", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe", &profile])
+            .args(["--headless", "--disable-gpu", "--remote-debugging-pipe", "--no-first-run", &profile])
+            .args(["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"])
+            // It has no sandbox for root, and does not start without being told so.
+            .args(rustix::process::geteuid().is_root().then_some("--no-sandbox"))
             .env("COMMANDS", &commands)
             .env("ANSWERS", &answers)
             .stdout(Stdio::null())
