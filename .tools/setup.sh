@@ -41,6 +41,7 @@ has_libclang || lacks "libclang with its headers (for the RocksDB bindings)" lib
 has make || lacks "make" make
 # Only Linux has network namespaces; elsewhere, and without root, that one test says that it is skipped.
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip (for tests in network namespaces)" iproute2; fi
+if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for routers in them)" nftables; fi
 
 # A test shows the journal to hledger. Should it not be had, that test alone cannot run, and says so.
 want_hledger=no

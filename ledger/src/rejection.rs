@@ -187,6 +187,8 @@ pub enum Rejection {
     PaidByLedger(Contribution),
     #[error("nothing reads parameter {0} yet, so a vote on it would change nothing")]
     ParameterUnused(Parameter),
+    #[error("no validator could dial node {0}; open its port, and it tells the ledger by itself")]
+    NodeUnreachable(NodeId),
 }
 
 /// What a rejection does to the block and to the account.

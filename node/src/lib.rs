@@ -1,6 +1,7 @@
 //! A node: the pure parts put together and driven by thin loops.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod agents;
 pub mod api;
 pub mod archive;
 pub mod disk;
@@ -10,6 +11,7 @@ pub mod join;
 pub mod mesh;
 pub mod node;
 pub mod offences;
+pub mod reachability;
 pub mod recovery;
 pub mod sectors;
 pub mod stopped_node;

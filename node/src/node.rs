@@ -10,16 +10,16 @@ use mesh30k_arrival::{
     self as arrival, ArrivalClock, ArrivalError, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules,
 };
 use mesh30k_config::datadir::{self, DataDir, DataDirError};
-use mesh30k_config::{AgentSettings, Config, ListenError, NodeSettings, bind};
+use mesh30k_config::{Config, ListenError, NodeSettings, bind};
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::storage::{RocksStore, StoreError};
 use mesh30k_core::heartbeat::AgentReport;
-use mesh30k_core::hosted::{Replay, ReplayError};
+use mesh30k_core::hosted::ReplayError;
 use mesh30k_grid::GridHandle;
 use mesh30k_keys::identity::{IdentityError, NodeIdentity};
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::types::{AgentClass, Hash, NodeId, Region, RegionError, TimeMs};
+use mesh30k_ledger::types::{Hash, NodeId, Region, RegionError, TimeMs};
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_ledger_service::foundation::{Foundation, FoundationError, FoundationParts};
 use mesh30k_p2p::{AcceptError, Multiaddr};
@@ -34,10 +34,11 @@ use tokio_util::sync::CancellationToken;
 use crate::api::{ApiParts, ApiState, LiveDesk, Member, Starting, compose_live};
 use crate::disk::{self, DiskTask};
 use crate::duties::{self, DutyParts};
-use crate::gossip;
 use crate::join::{HostProfile, Joined, Registrar};
 use crate::mesh::{AgentReports, MeshParts, MeshService};
+use crate::reachability::{self, Findings};
 use crate::tasks::{self, TaskParts};
+use crate::{agents, gossip};
 
 /// Why a node did not start, each with what to do.
 #[derive(Debug, thiserror::Error)]
@@ -158,13 +159,16 @@ impl Node {
         gossip::serve(&mut foundation, &mesh);
         let harness = if config.harness.enabled { Harness::enabled() } else { Harness::default() };
         let grid = mesh30k_grid::start(&config.carbon, &config.node.region, stop.clone());
+        let findings =
+            reachability::start(&foundation.ledger, &foundation.control, config.p2p.announce.clone(), &stop)?;
         let state = ApiState::new(ApiParts {
+            findings: findings.clone(),
             ledger: foundation.ledger.clone(),
             control: foundation.control.clone(),
             metrics: metrics.clone(),
             harness: harness.clone(),
             member: Arc::clone(&member),
-            replay: replay_note(&config.agents),
+            replay: agents::replay_note(&config.agents),
             grid: grid.clone(),
             live: LiveDesk::new(stop.clone()),
         });
@@ -172,7 +176,7 @@ impl Node {
         starting.is_over();
         start_api(listener, state, &stop);
         progress(&format!("API at http://{api}, and there a page for a browser"));
-        let me = register(config, store_id, &foundation, &identity, &stop, &progress).await?;
+        let me = register(config, store_id, findings, &foundation, &identity, &stop, &progress).await?;
         let groups = foundation.groups(me)?;
         let parts = MemberParts { config, me, identity, groups: &groups, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&foundation, parts)?;
@@ -257,6 +261,7 @@ fn network_config(
     let mut network = mesh30k_p2p::Config::new(chain, keypair, network_seed(store_id));
     network.listen = addresses("p2p.listen", &config.p2p.listen)?;
     network.bootstrap = addresses("network.bootstrap", &config.network.bootstrap)?;
+    network.is_relay = config.p2p.relay;
     network.limits.connections_max = config.p2p.max_peers;
     network.limits.inbound_max = config.p2p.max_peers.saturating_sub(config.p2p.max_peers / 4).max(1);
     network.limits.pending_outbound_max = config.p2p.max_pending_dials;
@@ -279,6 +284,7 @@ fn network_seed(store_id: &Hash) -> u64 {
 async fn register(
     config: &Config,
     store_id: Hash,
+    findings: Findings,
     foundation: &Foundation,
     identity: &Arc<NodeIdentity>,
     stop: &CancellationToken,
@@ -286,9 +292,9 @@ async fn register(
 ) -> Result<NodeId, NodeError> {
     let profile = HostProfile {
         store_id,
-        announced: config.p2p.announce.clone(),
+        findings,
         region: config.node.region.parse::<Region>()?,
-        agents: classes_in_turn(config.agents.classes.counts(config.agents.count)),
+        agents: agents::kinds(&config.agents),
     };
     let wanted = profile.agents.len();
     let (ledger, control) = (foundation.ledger.clone(), foundation.control.clone());
@@ -303,36 +309,6 @@ async fn register(
     }
     spawn_restarted("registration", (registrar, stop.clone()), |(registrar, stop)| Box::pin(registrar.keep(stop)));
     Ok(node)
-}
-
-/// Spreads classes evenly over the order of agents, so that each cluster gets its share of every class.
-fn classes_in_turn(counts: [u32; 6]) -> Vec<AgentClass> {
-    let total: u32 = counts.iter().sum();
-    let mut given = [0_u32; 6];
-    let mut classes = Vec::with_capacity(total as usize);
-    for place in 1..=u64::from(total) {
-        // The class that is furthest behind its share at this place comes next.
-        let behind = |(count, given): (&u32, &u32)| {
-            i64::try_from(u64::from(*count) * place).unwrap_or(i64::MAX) - i64::from(*given) * i64::from(total)
-        };
-        let next =
-            counts.iter().zip(&given).map(behind).enumerate().max_by_key(|(class, behind)| (*behind, -(*class as i64)));
-        let Some((class, _)) = next else { break };
-        if let (Some(given), Some(named)) = (given.get_mut(class), AgentClass::ALL.get(class)) {
-            *given += 1;
-            classes.push(*named);
-        }
-    }
-    classes
-}
-
-fn replay_note(agents: &AgentSettings) -> String {
-    if agents.count == 0 {
-        return String::new();
-    }
-    "delays between leads and hosted agents are replayed from measured series (Seattle, PlanetLab, city pings), their \
-     clocks are virtual and their processing times synthetic; the sockets are real"
-        .to_owned()
 }
 
 struct MemberParts<'a> {
@@ -377,8 +353,7 @@ fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(Mesh
             arrival::Now { wall_us, mesh: reading.mesh_time(wall_us), corrected_us: reading.corrected_us }
         }),
         rules: Arc::new(move || rules_of.read(Rules::read)),
-        replay: Arc::new(Replay::embedded()?),
-        seed: config.agents.seed,
+        environment: agents::environment(&config.agents)?,
         harness,
         metrics: metrics.clone(),
     })?;
@@ -444,27 +419,5 @@ fn start_api(listener: std::net::TcpListener, state: ApiState, stop: &Cancellati
 async fn serve_api(listener: &std::net::TcpListener, state: &ApiState, stop: &CancellationToken) {
     if let Err(error) = crate::api::serve(listener, state.clone(), stop.clone()).await {
         tracing::error!(%error, "the local API ended");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_stretch_of_agents_holds_the_classes_in_their_shares() {
-        let counts = [25, 20, 13, 5, 7, 5];
-        let classes = classes_in_turn(counts);
-        for (class, count) in AgentClass::ALL.into_iter().zip(counts) {
-            assert_eq!(classes.iter().filter(|one| **one == class).count(), count as usize);
-            for (place, stretch) in classes.chunks(25).enumerate() {
-                let found = stretch.iter().filter(|one| **one == class).count();
-                let share = count as usize / 3;
-                assert!(
-                    found >= share.saturating_sub(1) && found <= share + 2,
-                    "stretch {place} has {found} of {class}"
-                );
-            }
-        }
     }
 }

@@ -4,7 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use libp2p::Multiaddr;
-use libp2p::multiaddr::Protocol;
+
+use crate::address::ip_of;
 
 /// What limits by address count by: a /24 of IPv4, a /48 of IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,12 +22,7 @@ impl AddressPrefix {
     /// That of the first IP address a multiaddress names.
     #[must_use]
     pub fn of(address: &Multiaddr) -> Self {
-        let ip = address.iter().find_map(|part| match part {
-            Protocol::Ip4(ip) => Some(IpAddr::V4(ip)),
-            Protocol::Ip6(ip) => Some(IpAddr::V6(ip)),
-            _ => None,
-        });
-        match ip.map(|ip| ip.to_canonical()) {
+        match ip_of(address) {
             Some(IpAddr::V4(ip)) => {
                 let [a, b, c, _] = ip.octets();
                 Self::V4([a, b, c])

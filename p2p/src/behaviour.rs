@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use libp2p::identity::Keypair;
 use libp2p::swarm::NetworkBehaviour;
+use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{
     PeerId, StreamProtocol, Swarm, allow_block_list, connection_limits, identify, kad, memory_connection_limits, ping,
+    relay,
 };
 use prometheus_client::registry::Registry;
 
@@ -14,10 +16,10 @@ use crate::config::{Config, Limits};
 use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
 use crate::spawner::{Spawner, TaskKind};
-use crate::{places, transport};
+use crate::{places, relays, transport};
 
-/// Connections to one peer: one, and its duplicate while that is being closed.
-const MAX_CONNECTIONS_PER_PEER: u32 = 2;
+/// Connections to one peer: one, and while they are being closed its duplicate and one through a relay.
+const MAX_CONNECTIONS_PER_PEER: u32 = 3;
 /// New connections are refused while the process holds more than this share of the machine's memory. No number of bytes: a ledger of a million
 /// accounts takes more than one would give a node that begins, and whoever refuses everybody helps nobody.
 const MEMORY_SHARE_MAX: f64 = 0.5;
@@ -37,13 +39,15 @@ pub(crate) struct Behaviour {
     memory: memory_connection_limits::Behaviour,
     identify: identify::Behaviour,
     ping: ping::Behaviour,
+    pub(crate) relay: Toggle<relay::Behaviour>,
+    relayed: relay::client::Behaviour,
     pub(crate) kad: kad::Behaviour<kad::store::MemoryStore>,
     pub(crate) gossip: Gossipsub,
     pub(crate) streams: libp2p_stream::Behaviour,
 }
 
 impl Behaviour {
-    fn new(config: &Config, registry: &mut Registry) -> Result<Self, SpawnError> {
+    fn new(config: &Config, relayed: relay::client::Behaviour, registry: &mut Registry) -> Result<Self, SpawnError> {
         let local = config.keypair.public().to_peer_id();
         let interval = config.timing.ping_interval;
         Ok(Self {
@@ -53,6 +57,8 @@ impl Behaviour {
             memory: memory_connection_limits::Behaviour::with_max_percentage(MEMORY_SHARE_MAX),
             identify: identify(config, &config.keypair),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(interval).with_timeout(interval)),
+            relay: config.is_relay.then(|| relays::server(config)).into(),
+            relayed,
             kad: kademlia(local, &config.chain),
             gossip: gossip::build(config, registry)?,
             streams: libp2p_stream::Behaviour::new(),
@@ -117,8 +123,9 @@ pub(crate) fn swarm(
     spawner: &Spawner,
     registry: &mut Registry,
 ) -> Result<Swarm<Behaviour>, SpawnError> {
-    let transport = transport::build(config)?;
-    let behaviour = Behaviour::new(config, registry)?;
+    let (circuits, relayed) = relay::client::new(config.keypair.public().to_peer_id());
+    let transport = transport::build(config, circuits)?;
+    let behaviour = Behaviour::new(config, relayed, registry)?;
     let spawner = spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);
     let swarm_config = libp2p::swarm::Config::with_executor(run)

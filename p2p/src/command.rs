@@ -11,7 +11,7 @@ use crate::gossip::{Token, Verdict};
 pub const COMMAND_QUEUE: usize = 1024;
 
 pub(crate) enum Command {
-    /// A lane wants a connection; the outcome shows in the directory.
+    /// A connection is wanted; the outcome shows in the directory.
     Connect(PeerId),
     Dial {
         address: Multiaddr,
@@ -31,6 +31,7 @@ pub(crate) enum Command {
         address: Multiaddr,
         outcome: oneshot::Sender<Result<(), CommandError>>,
     },
+    ListenAtRelays(bool),
     Subscribe {
         topic: String,
         outcome: oneshot::Sender<Result<(), CommandError>>,

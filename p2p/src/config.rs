@@ -104,6 +104,8 @@ pub struct Config {
     pub bootstrap: Vec<Multiaddr>,
     /// Look for more peers while fewer are connected than this; 0 turns discovery off.
     pub wanted_peers: usize,
+    /// Whether it carries connections between registered nodes that can't dial each other.
+    pub is_relay: bool,
     pub limits: Limits,
     pub timing: Timing,
     /// What peers are to the application.
@@ -124,6 +126,7 @@ impl Config {
             listen: Vec::new(),
             bootstrap: Vec::new(),
             wanted_peers: 8,
+            is_relay: false,
             limits: Limits::default(),
             timing: Timing::default(),
             standings: Standings::default(),

@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::address::is_relayed;
 use crate::command::{COMMAND_QUEUE, Command};
 use crate::counters::Counters;
 use crate::directory::PeerInfo;
@@ -88,6 +89,28 @@ impl Control {
     /// [`CommandError::Dial`] with what the transport said.
     pub async fn dial(&self, address: Multiaddr) -> Result<(), CommandError> {
         self.ask(|outcome| Command::Dial { address, outcome }).await
+    }
+
+    /// Dials a peer where it is known to be, unless it is being dialled or is connected without a relay.
+    ///
+    /// # Errors
+    /// When the command queue is full or the node is shut down.
+    pub fn connect(&self, peer: PeerId) -> Result<(), CommandError> {
+        self.tell(Command::Connect(peer))
+    }
+
+    /// Says whether this node, which nobody can dial then, asks the relays among its bootstrap nodes for reservations.
+    ///
+    /// # Errors
+    /// When the command queue is full or the node is shut down.
+    pub fn listen_at_relays(&self, is_wanted: bool) -> Result<(), CommandError> {
+        self.tell(Command::ListenAtRelays(is_wanted))
+    }
+
+    /// Whether a relay takes connections for this node now.
+    #[must_use]
+    pub fn is_listening_at_relay(&self) -> bool {
+        self.0.hub.directory.listening().iter().any(is_relayed)
     }
 
     /// Tells where a peer may be found.
@@ -189,16 +212,22 @@ impl Control {
         self.0.hub.directory.infos()
     }
 
+    /// One of them.
+    #[must_use]
+    pub fn peer(&self, peer: &PeerId) -> Option<PeerInfo> {
+        self.0.hub.directory.info(peer)
+    }
+
     /// Whether a peer is connected and of our chain.
     #[must_use]
     pub fn is_connected(&self, peer: &PeerId) -> bool {
         self.0.hub.directory.is_up(peer)
     }
 
-    /// The addresses this node listens on.
+    /// The addresses this node listens on, relays apart.
     #[must_use]
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
-        self.0.hub.directory.listening()
+        self.0.hub.directory.listening().into_iter().filter(|address| !is_relayed(address)).collect()
     }
 
     /// One reading of all counters.

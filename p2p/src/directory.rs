@@ -7,6 +7,7 @@ use std::time::Duration;
 use libp2p::{Multiaddr, PeerId};
 use tokio::sync::watch;
 
+use crate::address::is_relayed;
 use crate::address_prefix::AddressPrefix;
 use crate::counters::locked;
 
@@ -25,14 +26,22 @@ pub struct PeerInfo {
     pub peer: PeerId,
     /// Who dialled the connection in use.
     pub direction: Direction,
-    /// The remote address of that connection.
+    /// The remote address of that connection; `/p2p-circuit` through a relay.
     pub address: Multiaddr,
     /// The last ping's round trip.
     pub rtt: Option<Duration>,
     /// Whether it is kept connected on purpose.
     pub reserved: bool,
-    /// Connections to it; 2 only while a duplicate is being closed.
+    /// Connections to it; more than 1 only while a duplicate is being closed.
     pub connections: usize,
+}
+
+impl PeerInfo {
+    /// Whether a relay carries the connection in use.
+    #[must_use]
+    pub fn is_relayed(&self) -> bool {
+        is_relayed(&self.address)
+    }
 }
 
 /// Whether streams to a peer can be opened.
@@ -118,6 +127,10 @@ impl Directory {
 
     pub(crate) fn infos(&self) -> Vec<PeerInfo> {
         locked(&self.infos).values().cloned().collect()
+    }
+
+    pub(crate) fn info(&self, peer: &PeerId) -> Option<PeerInfo> {
+        locked(&self.infos).get(peer).cloned()
     }
 
     /// Where a connected peer comes from.

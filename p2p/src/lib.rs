@@ -7,6 +7,7 @@
 //! Everything is bounded; the bounds are the constants exported here, and what is dropped is counted ([`Counters`]).
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod address;
 mod address_prefix;
 mod backoff;
 mod behaviour;
@@ -16,6 +17,7 @@ mod command;
 mod config;
 mod control;
 mod counters;
+mod dial_back;
 mod directory;
 mod error;
 mod events;
@@ -26,6 +28,7 @@ mod metrics;
 mod places;
 mod quota;
 mod redial;
+mod relays;
 mod remote;
 mod shares;
 mod spawn;
@@ -37,11 +40,13 @@ mod task_commands;
 mod task_events;
 mod transport;
 
+pub use address::{ip_of, port_of, tcp_address, through_any_relay};
 pub use address_prefix::AddressPrefix;
 pub use command::COMMAND_QUEUE;
 pub use config::{Config, Limits, MAX_CHAIN_NAME_BYTES, Timing, TransportKind};
 pub use control::Control;
 pub use counters::{Counters, LaneCounters, NodeCounters};
+pub use dial_back::{DIAL_BACK_TIMEOUT, dial_back};
 pub use directory::{Direction, PeerInfo};
 pub use error::{AcceptError, CommandError, IdentityError, NotifyError, PublishError, RequestError, SpawnError};
 pub use events::{EVENT_QUEUE, Event, Events, Refusal};

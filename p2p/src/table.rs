@@ -6,6 +6,7 @@ use std::time::Duration;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
 
+use crate::address::is_relayed;
 use crate::clock::Instant;
 use crate::directory::{Direction, PeerInfo};
 
@@ -52,7 +53,7 @@ impl Table {
 
     /// Records a connection; returns one to close if there are two now.
     ///
-    /// Of simultaneous dials the one dialled by the smaller peer id stays, which both ends can tell. Later than a dial
+    /// Of simultaneous dials a direct one stays rather than a relayed one, else the one dialled by the smaller peer id stays, which both ends can tell. Later than a dial
     /// can take, the newer stays: whoever dials while there is a connection has lost the old one. Of two dialled by one
     /// side, that side alone decides.
     pub(crate) fn established(&mut self, peer: PeerId, new: Connection) -> Option<ConnectionId> {
@@ -62,6 +63,8 @@ impl Table {
         let closed = entry.connections.first().and_then(|old| {
             if new.since.saturating_duration_since(old.since) > simultaneous {
                 Some(old.id)
+            } else if is_relayed(&old.address) != is_relayed(&new.address) {
+                Some(if is_relayed(&old.address) { old.id } else { new.id })
             } else if old.direction == new.direction {
                 (new.direction == Direction::Outbound).then_some(new.id)
             } else if new.direction == smaller {
@@ -93,6 +96,12 @@ impl Table {
 
     pub(crate) fn is_connected(&self, peer: &PeerId) -> bool {
         self.peers.contains_key(peer)
+    }
+
+    /// The remote address of a connection to the peer that no relay carries.
+    pub(crate) fn direct_address(&self, peer: &PeerId) -> Option<&Multiaddr> {
+        let addresses = self.peers.get(peer)?.connections.iter().map(|connection| &connection.address);
+        addresses.rev().find(|address| !is_relayed(address))
     }
 
     pub(crate) fn verified_count(&self) -> usize {

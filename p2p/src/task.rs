@@ -2,6 +2,7 @@
 //! each to whoever decides.
 
 use std::collections::HashMap;
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use libp2p::{Multiaddr, PeerId, Swarm};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::address::is_relayed;
 use crate::backoff::SplitMix;
 use crate::behaviour::{Behaviour, BehaviourEvent};
 use crate::book::{Book, split_peer};
@@ -25,6 +27,7 @@ use crate::events::{Event, Refusal};
 use crate::gossip::{self, ChainTopics, STRIKE_SCORE, Verdicts};
 use crate::lane::hub::Hub;
 use crate::redial::{Redial, Target};
+use crate::relays::Relays;
 use crate::strikes::Strikes;
 use crate::table::Table;
 
@@ -57,6 +60,7 @@ pub(crate) struct Task {
     pub(crate) table: Table,
     pub(crate) redial: Redial,
     pub(crate) book: Book,
+    pub(crate) relays: Relays,
     pub(crate) strikes: Strikes,
     pub(crate) verdicts: Verdicts,
     pub(crate) topics: ChainTopics,
@@ -93,6 +97,7 @@ impl Task {
             table: Table::new(*swarm.local_peer_id(), timing.handshake, timing.identify),
             redial: Redial::new(timing.redial_first, timing.redial_max, patience, config.seed),
             book: Book::default(),
+            relays: Relays::new(&config.bootstrap),
             strikes: Strikes::new(timing.refusal),
             verdicts: Verdicts::new(timing.verdict),
             topics: ChainTopics::new(&config.chain),
@@ -160,7 +165,7 @@ impl Task {
                 tokio::task::yield_now().await;
             }
         }
-        self.close().await;
+        Box::pin(self.close()).await;
     }
 
     /// Ends the lanes, then gives the connections a moment to close in order.
@@ -185,6 +190,7 @@ impl Task {
         let discovery = (self.table.verified_count() < self.wanted_peers).then_some(self.next_discovery);
         let due = [
             self.redial.next_wakeup(),
+            self.relays.next_wakeup(),
             self.strikes.next_wakeup(),
             self.verdicts.next_wakeup(),
             self.table.next_wakeup(),
@@ -197,6 +203,7 @@ impl Task {
         for target in self.redial.due(now) {
             self.dial_target(target);
         }
+        self.relays.reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
         for pending in self.verdicts.overdue(now) {
             self.count().verdicts_missing.one();
             self.report_verdict(&pending.message, &pending.from, gossip::Verdict::Ignore);
@@ -253,14 +260,21 @@ impl Task {
         }
     }
 
-    /// Dials a peer at all addresses that are known of it, unless it is connected or being dialled.
+    /// Dials a peer at all addresses that are known of it, unless it is being dialled or is connected without a relay.
     pub(crate) fn dial_peer(&mut self, peer: PeerId) {
-        let options = DialOpts::peer_id(peer)
-            .condition(PeerCondition::DisconnectedAndNotDialing)
-            .addresses(self.book.of(&peer))
-            .extend_addresses_through_behaviour()
-            .build();
-        self.dial(options, Purpose::default());
+        if self.table.direct_address(&peer).is_some() {
+            return;
+        }
+        let (relayed, mut addresses): (Vec<_>, Vec<_>) = self.book.of(&peer).into_iter().partition(is_relayed);
+        let mut options = DialOpts::peer_id(peer).condition(PeerCondition::NotDialing);
+        if !relayed.is_empty() && !self.table.is_connected(&peer) && !self.redial.is_reserved(&peer) {
+            if addresses.is_empty() {
+                // One relay after the other: each says at once when it does not have the peer.
+                options = options.override_dial_concurrency_factor(NonZeroU8::MIN);
+            }
+            addresses.extend(self.relays.circuits());
+        }
+        self.dial(options.addresses(addresses).extend_addresses_through_behaviour().build(), Purpose::default());
     }
 
     pub(crate) fn dial(&mut self, options: DialOpts, purpose: Purpose) {
@@ -348,6 +362,7 @@ impl Task {
                 match &event {
                     BehaviourEvent::Identify(e) => self.metrics.record(e),
                     BehaviourEvent::Ping(e) => self.metrics.record(e),
+                    BehaviourEvent::Relay(e) => self.metrics.record(e),
                     BehaviourEvent::Kad(e) => self.metrics.record(e),
                     BehaviourEvent::Gossip(e) => self.metrics.record(e),
                     _ => {}

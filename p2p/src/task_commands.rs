@@ -1,6 +1,7 @@
 //! What the swarm task makes of commands.
 
 use bytes::Bytes;
+use libp2p::kad::Mode;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::{Multiaddr, PeerId};
 
@@ -34,6 +35,11 @@ impl Task {
             Command::Listen { address, outcome } => {
                 let listening = transport::listen(&mut self.swarm, address.clone());
                 let _ = outcome.send(listening.map_err(|source| CommandError::Listen { address, source }));
+            }
+            Command::ListenAtRelays(is_wanted) => {
+                self.relays.wants_reservations = is_wanted;
+                // Who can't be dialled is of no use to others' searches.
+                self.swarm.behaviour_mut().kad.set_mode(Some(if is_wanted { Mode::Client } else { Mode::Server }));
             }
             Command::Subscribe { topic, outcome } => {
                 let _ = outcome.send(self.subscribe(topic));
@@ -79,7 +85,7 @@ impl Task {
             self.book.add(peer, split_peer(address).0);
         }
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
-        let connected = self.table.is_connected(&peer).then_some(peer);
+        let connected = self.table.direct_address(&peer).map(|_| peer);
         if !self.redial.add(clock::now(), Target::Peer(peer), connected, true) {
             tracing::warn!(%peer, "too many reserved peers: this one is left out");
         }

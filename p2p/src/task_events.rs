@@ -2,14 +2,16 @@
 
 use libp2p::gossipsub::{self, MessageId};
 use libp2p::swarm::{ConnectionId, SwarmEvent};
-use libp2p::{Multiaddr, PeerId, identify};
+use libp2p::{Multiaddr, PeerId, identify, relay};
 
+use crate::address::{is_credible, is_relayed, through_any_relay};
 use crate::behaviour::BehaviourEvent;
 use crate::book::split_peer;
 use crate::clock;
 use crate::directory::Direction;
 use crate::events::{EVENT_RESERVE, Event, Refusal};
 use crate::gossip::Verdict;
+use crate::remote::Standing;
 use crate::table::{Closed, Connection};
 use crate::task::Task;
 
@@ -26,6 +28,7 @@ impl Task {
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
                 let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
                 let (address, _) = split_peer(endpoint.get_remote_address().clone());
+                let address = if endpoint.is_relayed() { through_any_relay() } else { address };
                 self.on_established(peer_id, connection_id, direction, address);
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
@@ -42,6 +45,10 @@ impl Task {
                 self.count().inbound_failures.one();
             }
             SwarmEvent::NewListenAddr { address, .. } => {
+                if self.swarm.behaviour().relay.is_enabled() && !is_relayed(&address) {
+                    // A reservation that names no address of its relay is refused by who asked for it.
+                    self.swarm.add_external_address(address.clone());
+                }
                 self.publish_listening();
                 self.tell(Event::Listening { address });
             }
@@ -49,7 +56,15 @@ impl Task {
                 self.publish_listening();
                 self.tell(Event::ListenClosed { address });
             }
-            SwarmEvent::ListenerClosed { reason: Err(error), .. } | SwarmEvent::ListenerError { error, .. } => {
+            SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
+                self.publish_listening();
+                if !self.relays.listener_closed(clock::now(), listener_id)
+                    && let Err(error) = reason
+                {
+                    tracing::warn!(%error, "listener closed");
+                }
+            }
+            SwarmEvent::ListenerError { error, .. } => {
                 tracing::warn!(%error, "listener failed");
             }
             _ => {}
@@ -70,7 +85,9 @@ impl Task {
             self.count().duplicates_closed.one();
             self.swarm.close_connection(duplicate);
         }
-        self.redial.connected(peer, purpose.target.as_ref());
+        if self.table.direct_address(&peer).is_some() {
+            self.redial.connected(peer, purpose.target.as_ref());
+        }
         if let Some(outcome) = purpose.outcome {
             let _ = outcome.send(Ok(()));
         }
@@ -79,6 +96,10 @@ impl Task {
 
     fn on_closed(&mut self, peer: PeerId, id: ConnectionId) {
         let closed = self.table.closed(&peer, id);
+        if self.table.direct_address(&peer).is_none() {
+            self.relays.disconnected(&peer);
+            self.redial.disconnected(clock::now(), &peer);
+        }
         match closed {
             Closed::Unknown => return,
             Closed::OthersRemain => return self.refresh(&peer),
@@ -89,7 +110,6 @@ impl Task {
             Closed::LastUnverified => self.hub.directory.dial_failed(peer),
         }
         self.strikes.disconnected(&peer);
-        self.redial.disconnected(clock::now(), &peer);
     }
 
     /// Brings the shared view of a peer up to date.
@@ -128,15 +148,11 @@ impl Task {
             self.refuse(clock::now(), peer, Refusal::ForeignChain { theirs });
             return;
         }
-        // Discovery looks around at each peer it is told of: enough is enough.
-        let has_room = self.table.verified_count() < self.wanted_peers.saturating_mul(DISCOVERY_PEERS_PER_WANTED);
-        let serves_discovery = has_room && info.protocols.contains(&self.kad_protocol);
-        for address in info.listen_addrs.into_iter().take(MAX_TOLD_ADDRESSES) {
-            let (address, _) = split_peer(address);
-            self.book.add(peer, address.clone());
-            if serves_discovery {
-                self.swarm.behaviour_mut().kad.add_address(&peer, address);
+        if let Some(remote) = self.table.direct_address(&peer).cloned() {
+            if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {
+                self.relays.offered(clock::now(), peer, remote.clone());
             }
+            self.note_addresses(peer, &remote, info);
         }
         if self.table.verify(&peer)
             && let Some(info) = self.table.info(&peer, self.redial.is_reserved(&peer))
@@ -144,6 +160,24 @@ impl Task {
             let (direction, address) = (info.direction, info.address.clone());
             self.hub.directory.set_up(info);
             self.tell(Event::PeerUp { peer, direction, address });
+        }
+    }
+
+    /// Takes in where a peer that is connected from `remote` says it listens.
+    fn note_addresses(&mut self, peer: PeerId, remote: &Multiaddr, info: identify::Info) {
+        // Discovery looks around at each peer it is told of: enough is enough.
+        let has_room = self.table.verified_count() < self.wanted_peers.saturating_mul(DISCOVERY_PEERS_PER_WANTED);
+        let serves_discovery = has_room && info.protocols.contains(&self.kad_protocol);
+        // Keys cost nothing, and the book forgets nobody.
+        let is_kept = self.hub.standings.of(&peer) >= Standing::Member;
+        for address in info.listen_addrs.into_iter().filter(|told| is_credible(told, remote)).take(MAX_TOLD_ADDRESSES) {
+            let (address, _) = split_peer(address);
+            if is_kept {
+                self.book.add(peer, address.clone());
+            }
+            if serves_discovery {
+                self.swarm.behaviour_mut().kad.add_address(&peer, address);
+            }
         }
     }
 

@@ -239,6 +239,7 @@ impl Layout {
             ("p2p.max_peers", Value::Integer(i64::from(peers))),
             ("api.listen", Value::Text(node.api.to_string())),
             ("agents.count", Value::Integer(i64::from(node.agents))),
+            ("agents.replay", Value::Bool(true)),
             ("agents.seed", Value::Integer(i64::from(AGENT_SEED.saturating_add(node.number)))),
             // All nodes share this machine's cores; one task at a time keeps each of them small.
             ("tasks.parallel", Value::Integer(1)),

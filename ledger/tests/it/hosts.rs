@@ -28,7 +28,7 @@ fn join(world: &mut World, n: u8) {
     let amount = Uftns::ftns(10);
     world.must(&alice(), Operation::Transfer(Transfer { to: id_of(&key(n)), amount, memo: String::new() }));
     let first = u16::from(n) * 10;
-    world.must(&key(n), register(Some(node_registration(n)), agents(first..first + 5)));
+    assert!(world.sponsored(&key(n), register(Some(node_registration(n)), agents(first..first + 5)), 1).is_executed());
 }
 
 fn sector(world: &World) -> SectorRecord {
@@ -179,4 +179,21 @@ fn who_is_away_for_thirty_days_leaves_with_everything() {
         assert_eq!(day(&mut world, &[4]), 0);
     }
     assert!(node(&world, 4).is_some());
+}
+
+#[test]
+fn only_who_was_dialled_by_a_validator_votes() {
+    let mut world = world();
+    let at = |addresses: &[&str]| {
+        Operation::ChangeAddresses(ChangeAddresses { addresses: addresses.iter().map(|&at| at.into()).collect() })
+    };
+    world.must(&key(5), at(&["/ip4/192.0.2.5/tcp/7430"]));
+    assert!(!node(&world, 5).unwrap().service.is_reachable, "its own word is not enough");
+    world.must(&key(2), at(&[]));
+    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(4)]);
+    world.must(&key(3), at(&[]));
+    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(4)], "nobody is left to take its place");
+    assert!(world.sponsored(&key(5), at(&["/ip4/192.0.2.5/tcp/7430"]), 1).is_executed());
+    world.must(&key(4), at(&[]));
+    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(5)]);
 }

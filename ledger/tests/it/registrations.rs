@@ -10,11 +10,7 @@ use mesh30k_ledger::types::{AccountId, Uftns};
 
 /// Node `n` registers, and `sponsor` pays.
 fn sponsored(world: &mut World, n: u8, sponsor: u8) -> Outcome {
-    let mut tx = world.tx(&key(n), register(Some(node_registration(n)), agents(0..2)));
-    tx.sponsor = Some(id_of(&key(sponsor)));
-    let mut signed = tx.sign(&[&key(n)]);
-    signed.add_sponsor_signature(&key(sponsor));
-    world.run(10, vec![signed]).1.outcomes.remove(0)
+    world.sponsored(&key(n), register(Some(node_registration(n)), agents(0..2)), sponsor)
 }
 
 #[test]

@@ -13,7 +13,7 @@ use mesh30k_ledger::finality::{Header, ValidatorSet};
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::handover::{Handover, HandoverError, VotedHandover};
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::operation::{Bond, Effect, Operation, Propose, Proposed, Transfer, Vote};
+use mesh30k_ledger::operation::{Bond, ChangeAddresses, Effect, Operation, Propose, Proposed, Transfer, Vote};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -34,7 +34,7 @@ fn world() -> World {
 fn candidate(world: &mut World, n: u8) {
     let amount = Uftns::ftns(200);
     world.must(&alice(), Operation::Transfer(Transfer { to: id_of(&key(n)), amount, memo: String::new() }));
-    world.must(&key(n), register(Some(node_registration(n)), vec![]));
+    assert!(world.sponsored(&key(n), register(Some(node_registration(n)), vec![]), 1).is_executed());
     world.must(&key(n), Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns::ftns(100) }));
 }
 
@@ -217,7 +217,7 @@ fn a_set_has_at_most_twenty_one_seats() {
             &alice(),
             Operation::Transfer(Transfer { to: id_of(&key(n)), amount: Uftns::ftns(101), memo: String::new() }),
         );
-        world.must(&key(n), register(Some(node_registration(n)), vec![]));
+        assert!(world.sponsored(&key(n), register(Some(node_registration(n)), vec![]), 1).is_executed());
         world.must(&key(n), Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns::ftns(100) }));
         let wanted = if usize::from(n) <= MAX_SEATS { ProposalStatus::Executed } else { ProposalStatus::Failed };
         assert_eq!(passed(&mut world, seat(n.into(), Some(&SecretKey::from_seed(Hash::of(&[n]).0)))), wanted);
@@ -237,4 +237,15 @@ proptest! {
         let (simple, _) = verdict(&tally, Uftns(1), 0, Majority::Simple);
         prop_assert!(simple == ProposalStatus::Succeeded || !passes);
     }
+}
+
+#[test]
+fn a_node_that_no_validator_could_dial_gets_no_seat() {
+    let mut world = world();
+    candidate(&mut world, 5);
+    let moved = || Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["/ip4/192.0.2.5/tcp/7430".into()] });
+    world.must(&key(5), moved());
+    assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Failed);
+    assert!(world.sponsored(&key(5), moved(), 1).is_executed());
+    assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Executed);
 }

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_core::event::{AnswerBody, EventId, HostMessage, HostReply, Strategy};
-use mesh30k_core::hosted::{HostedAction, HostedAgent, HostedAgents};
+use mesh30k_core::hosted::{HostedAction, HostedAgent, HostedAgents, ReplayedEnvironment};
 use mesh30k_core::lead::Tenure;
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::codec::encode;
@@ -38,7 +38,7 @@ struct StagedEvent {
 }
 
 pub(super) struct Host {
-    agents: HostedAgents,
+    agents: HostedAgents<Option<ReplayedEnvironment>>,
     /// The same agents, as the ledger has them.
     list: BTreeMap<AgentId, HostedAgent>,
     frozen: BTreeSet<AgentId>,
@@ -52,7 +52,7 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn new(context: &Context, agents: HostedAgents) -> Self {
+    pub(super) fn new(context: &Context, agents: HostedAgents<Option<ReplayedEnvironment>>) -> Self {
         Self {
             agents,
             list: BTreeMap::new(),

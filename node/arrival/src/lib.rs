@@ -40,7 +40,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use mesh30k_core::hosted::{HostedAgents, Replay};
+use mesh30k_core::hosted::{HostedAgents, ReplayedEnvironment};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
@@ -80,10 +80,8 @@ pub struct ArrivalParts {
     pub link: Box<dyn Link>,
     pub clock: ArrivalClock,
     pub rules: RulesSource,
-    /// Measured delays that hosted agents replay.
-    pub replay: Arc<Replay>,
-    /// Seed of the hosted agents' links and clocks.
-    pub seed: u64,
+    /// Replayed delays and virtual clocks of imitated agents; none for real ones.
+    pub environment: Option<ReplayedEnvironment>,
     /// Where the truth is noted.
     pub harness: Harness,
     pub metrics: Metrics,
@@ -113,7 +111,7 @@ pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
     let sealer = Sealer::new(parts.context, parts.me, (*(parts.key)()).clone(), u32::from_le_bytes(counter));
     let transport = Transport::new(parts.me, parts.link, sealer, parts.key, shared.clone());
     let context = Context::new(parts.context, parts.roster, parts.view, transport, shared.clone());
-    let agents = HostedAgents::new(parts.me, parts.seed, parts.replay);
+    let agents = HostedAgents::within(parts.me, parts.environment);
     let (inputs, waiting) = mailbox(INPUTS_MAX);
     vital_thread("arrival", move |running| {
         wake_exactly();

@@ -70,7 +70,7 @@ pub(super) const SECTIONS: [(&str, &str); 10] = [
     ("node", "This machine."),
     ("p2p", "Links to other nodes."),
     ("api", "The HTTP API and metrics, for this machine only."),
-    ("agents", "The agents this node hosts. Their network delays are replayed from measured series, see docs."),
+    ("agents", "The agents this node hosts: wasm workers, unless agents.replay is set."),
     ("tasks", "What a task may use of this machine, at most."),
     (
         "carbon",
@@ -132,8 +132,9 @@ pub(super) const KEYS: &[Key] = &[
         Kind::Addresses,
         "[]",
         "",
-        "Addresses others reach this node at, where they differ (behind a router).",
+        "Addresses others reach this node at, where that is a name or another port than it listens at.",
     ),
+    key("p2p.relay", Kind::Bool, "false", "", "Carry connections between nodes behind routers; for bootstrap nodes."),
     key("p2p.max_peers", Kind::Integer(1, 1_000), "64", "peers", "Connected peers, at most."),
     key(
         "p2p.max_pending_dials",
@@ -167,9 +168,9 @@ pub(super) const KEYS: &[Key] = &[
     key(
         "agents.replay",
         Kind::Bool,
-        "true",
+        "false",
         "",
-        "Replay measured delays on top of the real links; false: only the real links.",
+        "For local testnets: imitate agents by agents.classes and agents.seed, behind replayed delays.",
     ),
     key("tasks.enabled", Kind::Bool, "true", "", "Run tasks of others in the sandbox."),
     key(

@@ -83,6 +83,8 @@ pub struct P2pSettings {
     pub listen: Vec<String>,
     /// Multiaddresses others reach this node at.
     pub announce: Vec<String>,
+    /// Whether it relays for nodes behind routers.
+    pub relay: bool,
     /// Connected peers, at most.
     pub max_peers: u32,
     /// Connections being made, at most.
@@ -105,7 +107,7 @@ pub struct AgentSettings {
     pub classes: ClassShares,
     /// Seed of everything random about them.
     pub seed: u64,
-    /// Whether measured delays are replayed.
+    /// Whether they are imitations, behind replayed delays.
     pub replay: bool,
 }
 

@@ -102,7 +102,7 @@ fn variables_override_the_file_and_flags_override_both() {
     let variables = [
         ("MESH30K_AGENTS_COUNT", "2"),
         ("MESH30K_P2P_LISTEN", "/ip4/127.0.0.1/tcp/0, /ip6/::1/tcp/0"),
-        ("MESH30K_AGENTS_REPLAY", "false"),
+        ("MESH30K_AGENTS_REPLAY", "true"),
         ("MESH30K_PASSPHRASE", "not a setting"),
         ("MESH30K_API", "nor this"),
         ("PATH", "/bin"),
@@ -113,7 +113,7 @@ fn variables_override_the_file_and_flags_override_both() {
     assert_eq!(layers.origin("agents.count"), Origin::Flag("--agents".to_owned()));
     assert_eq!(layers.origin("agents.replay").to_string(), "variable MESH30K_AGENTS_REPLAY");
     let config = layers.finish().unwrap();
-    assert_eq!((config.agents.count, config.agents.seed, config.agents.replay), (3, 1, false));
+    assert_eq!((config.agents.count, config.agents.seed, config.agents.replay), (3, 1, true));
     assert_eq!(config.p2p.listen, ["/ip4/127.0.0.1/tcp/0", "/ip6/::1/tcp/0"]);
 }
 

@@ -69,7 +69,7 @@ impl Peers {
         let is_able = |peer: &PeerId| *peer != own && self.control.is_connected(peer) && !is_spent(peer);
         let mut found: Vec<PeerId> = self.validators().map(|(_, peer)| peer).filter(is_able).collect();
         let missing = SNAPSHOT_PEERS_MIN.saturating_sub(found.len());
-        let others = self.control.peers().into_iter().map(|info| info.peer);
+        let others = self.control.peers().into_iter().filter(|info| !info.is_relayed()).map(|info| info.peer);
         let others: Vec<PeerId> = others.filter(|peer| is_able(peer) && !found.contains(peer)).take(missing).collect();
         found.extend(others);
         found

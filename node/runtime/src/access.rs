@@ -76,6 +76,8 @@ rules! {
     CONTROL_NEWS = on_lane(lanes::CONTROL, "control: news", Member, (1_200, 16), "heartbeats of a sector copied, 1 MiB");
     /// A part of a task.
     TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (6_000, 16), "a module run, for an escrow");
+    /// Can this node be dialled?
+    DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Stranger, (20, 2), "four handshakes with the host that asks");
     /// Certified blocks.
     TOPIC_BLOCK = on_topic("gossip: block", Stranger, 6_000, "a certificate checked");
     /// Evidence against validators.

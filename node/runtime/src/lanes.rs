@@ -20,6 +20,8 @@ pub const EVENT: Lane = Lane::EVENT.only_from(Standing::Member);
 pub const CONTROL: Lane = Lane::CONTROL;
 /// Task dispatch and receipts.
 pub const TASK: Lane = Lane::TASK.only_from(Standing::Member);
+/// Can this node be dialled?
+pub const DIAL_BACK: Lane = Lane::new("dial-back").with_max_body_bytes(1 << 10);
 
 /// Certified blocks.
 pub const TOPIC_BLOCK: &str = "block";

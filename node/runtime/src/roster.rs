@@ -27,9 +27,11 @@ pub struct RosterNode {
 }
 
 impl RosterNode {
-    /// Its addresses that can be read.
+    /// Where to dial it: at its addresses if a validator got through there, else through a relay.
     pub fn addresses(&self) -> impl Iterator<Item = Multiaddr> {
-        self.record.addresses.iter().filter_map(|text| text.parse().ok())
+        let is_reachable = self.record.service.is_reachable;
+        let own = self.record.addresses.iter().filter(move |_| is_reachable).filter_map(|text| text.parse().ok());
+        own.chain((!is_reachable).then(mesh30k_p2p::through_any_relay))
     }
 }
 
@@ -106,6 +108,12 @@ impl Roster {
     #[must_use]
     pub fn peer_of(&self, node: NodeId) -> Option<PeerId> {
         self.nodes.get(&node).map(|node| node.peer)
+    }
+
+    /// Whether others can dial a node.
+    #[must_use]
+    pub fn is_reachable(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.record.service.is_reachable)
     }
 
     /// Agents hosted by a node.

@@ -16,6 +16,7 @@ use mesh30k_grid::GridHandle;
 
 use crate::duties::DutyHandle;
 use crate::mesh::MeshHandle;
+use crate::reachability::{Finding, Findings};
 use crate::tasks::TaskHandle;
 use mesh30k_arrival::{ArrivalHandle, Harness};
 
@@ -36,6 +37,8 @@ pub struct ApiParts {
     pub ledger: LedgerHandle,
     /// The network.
     pub control: Control,
+    /// How others see this node.
+    pub findings: Findings,
     /// Counters.
     pub metrics: Metrics,
     /// The truth, on test networks.
@@ -67,6 +70,10 @@ impl ApiState {
 
     pub(super) fn control(&self) -> &Control {
         &self.0.control
+    }
+
+    pub(super) fn finding(&self) -> Option<Finding> {
+        self.0.findings.borrow().clone()
     }
 
     pub(super) fn metrics(&self) -> &Metrics {

@@ -19,31 +19,20 @@ impl AgentBatch {
         &mut self,
         registered: usize,
         identity: &NodeIdentity,
-        classes: &[AgentClass],
+        kinds: &[(AgentClass, Capabilities)],
     ) -> Vec<AgentRegistration> {
         if self.registered != registered || self.agents.is_empty() {
-            let rest = classes.iter().enumerate().skip(registered).take(MAX_AGENTS_PER_BATCH);
+            let rest = kinds.iter().enumerate().skip(registered).take(MAX_AGENTS_PER_BATCH);
             let keys = identity.host_keys().newest();
-            let registration = |(index, class): (usize, &AgentClass)| AgentRegistration {
-                key: keys.agent(u32::try_from(index).unwrap_or(u32::MAX)).public(),
-                class: *class,
-                capabilities: capabilities_of(*class),
-            };
+            let registration =
+                |(index, &(class, capabilities)): (usize, &(AgentClass, Capabilities))| AgentRegistration {
+                    key: keys.agent(u32::try_from(index).unwrap_or(u32::MAX)).public(),
+                    class,
+                    capabilities,
+                };
             (self.registered, self.agents) = (registered, rest.map(registration).collect());
         }
         self.agents.clone()
-    }
-}
-
-/// What a built-in agent of a class can do.
-const fn capabilities_of(class: AgentClass) -> Capabilities {
-    match class {
-        AgentClass::A => Capabilities::RELAY,
-        AgentClass::B => Capabilities::RELAY.union(Capabilities::COMPUTE),
-        AgentClass::C => Capabilities::COMPUTE.union(Capabilities::STORE),
-        AgentClass::D => Capabilities::COMPUTE.union(Capabilities::INFER),
-        AgentClass::E => Capabilities::SENSE.union(Capabilities::ACTUATE),
-        AgentClass::F => Capabilities::REVIEW,
     }
 }
 
@@ -55,7 +44,7 @@ mod tests {
     fn a_batch_is_made_once_and_anew_when_some_of_it_are_registered() {
         let dir = tempfile::tempdir().unwrap();
         let identity = NodeIdentity::load_or_create(dir.path()).unwrap();
-        let classes = vec![AgentClass::A; MAX_AGENTS_PER_BATCH + 3];
+        let classes = vec![(AgentClass::A, Capabilities::RELAY); MAX_AGENTS_PER_BATCH + 3];
         let agent = |index| identity.host_keys().newest().agent(index).public();
         let mut batch = AgentBatch::default();
         let first = batch.after(0, &identity, &classes);

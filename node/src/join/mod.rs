@@ -17,7 +17,7 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, AgentClass, Hash, NodeId, Region, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, NodeId, Region, TimeMs, Uftns};
 use mesh30k_ledger_service::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus, account_of};
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::clock;
@@ -28,11 +28,12 @@ use tokio_util::sync::CancellationToken;
 use self::batch::AgentBatch;
 use self::upkeep::{AddressWatch, Pace};
 use self::work::Work;
+use crate::reachability::Findings;
 
 /// A registration that is not final after this long is made anew.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a validator may take to answer.
-const SPONSOR_TIMEOUT: Duration = Duration::from_secs(3);
+const SPONSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before another try, twice as long after each failure, at most [`RETRY_PAUSE_MAX`]: a hundred nodes that join at once
 /// are not to ask the validators three hundred times a second.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
@@ -49,11 +50,11 @@ const FEE_LIMIT: Uftns = Uftns::ftns(1);
 pub struct HostProfile {
     /// Name of its disk.
     pub store_id: Hash,
-    /// Where others reach it, if not where it listens.
-    pub announced: Vec<String>,
+    /// Where others reach it.
+    pub findings: Findings,
     pub region: Region,
-    /// Classes of its agents, in their order.
-    pub agents: Vec<AgentClass>,
+    /// Its agents, in their order.
+    pub agents: Vec<(AgentClass, Capabilities)>,
 }
 
 /// How a registration stands.
@@ -136,7 +137,9 @@ impl Registrar {
 
     async fn look(&mut self) -> Result<(), String> {
         let (known, now) = (self.registration().map_err(|error| error.to_string())?, clock::monotonic());
-        if let Some(addresses) = self.addresses.due(now, &known.addresses, &self.present_addresses()) {
+        // A validator that nobody can dial is to be mended, not forgotten.
+        let present = self.present_addresses().filter(|at| !at.is_empty() || !self.ledger.chain_status().is_validator);
+        if let Some(addresses) = present.and_then(|present| self.addresses.due(now, &known.addresses, &present)) {
             tracing::info!(?addresses, "this node is reached elsewhere than the ledger says, and tells it");
             self.bring_in(known, Operation::ChangeAddresses(ChangeAddresses { addresses })).await
         } else if known.agents < self.wanted(known.agents_max) && self.more_agents.allows(now) {
@@ -151,11 +154,9 @@ impl Registrar {
         self.profile.agents.len().min(agents_max)
     }
 
-    fn present_addresses(&self) -> Vec<String> {
-        match self.profile.announced.as_slice() {
-            [] => self.control.listen_addresses().iter().map(ToString::to_string).collect(),
-            announced => announced.to_vec(),
-        }
+    /// Unknown until a validator has tried.
+    fn present_addresses(&self) -> Option<Vec<String>> {
+        self.profile.findings.borrow().as_ref().map(|finding| finding.addresses.clone())
     }
 
     fn account(&self) -> AccountId {
@@ -172,25 +173,29 @@ impl Registrar {
             let is_free = limit == 0 || record.as_ref().is_some_and(|record| record.service.is_proven());
             let agents_max = if is_free { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
             let agents = record.iter().flat_map(|record| &record.agents).map(|range| range.count as usize).sum();
-            let addresses = record.map(|record| record.addresses).unwrap_or_default();
+            let addresses = record.filter(|it| it.service.is_reachable).map(|it| it.addresses).unwrap_or_default();
             Ok(Registration { node, addresses, agents, agents_max, nonce })
         })
     }
 
     async fn register(&mut self, registration: Registration) -> Result<(), String> {
+        if registration.node.is_none() {
+            let found = tokio::time::timeout(SPONSOR_TIMEOUT, self.profile.findings.wait_for(Option::is_some));
+            found.await.map(drop).map_err(|_| "no validator is connected yet")?;
+        }
         let transport = self.identity.transport_key();
         let node = registration.node.is_none().then(|| {
             let node = NodeRegistration {
                 transport_key: transport.public().0.to_vec(),
                 host_key: self.identity.host_keys().newest().host().public(),
                 store_id: self.profile.store_id,
-                addresses: self.present_addresses().into_iter().take(MAX_ADDRESSES).collect(),
+                addresses: self.present_addresses().into_iter().flatten().take(MAX_ADDRESSES).collect(),
                 region: self.profile.region,
             };
             node.sign(&self.ledger.context(), &self.account(), &transport)
         });
-        let classes = self.profile.agents.get(..self.wanted(registration.agents_max)).unwrap_or_default();
-        let agents = self.batch.after(registration.agents, &self.identity, classes);
+        let kinds = self.profile.agents.get(..self.wanted(registration.agents_max)).unwrap_or_default();
+        let agents = self.batch.after(registration.agents, &self.identity, kinds);
         self.bring_in(registration, Operation::RegisterHost(RegisterHost { node, agents })).await
     }
 

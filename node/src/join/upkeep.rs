@@ -36,7 +36,7 @@ impl Pace {
 /// Compares where a node is reached with what the ledger says.
 #[derive(Debug, Default)]
 pub(super) struct AddressWatch {
-    seen: Vec<String>,
+    seen: Option<Vec<String>>,
     since: TimeMs,
     pace: Pace,
 }
@@ -47,11 +47,11 @@ impl AddressWatch {
         let kept = known.iter().filter(|address| present.contains(address));
         let fresh = present.iter().filter(|address| !known.contains(address));
         let wanted: Vec<String> = kept.chain(fresh).take(MAX_ADDRESSES).cloned().collect();
-        if wanted != self.seen {
-            (self.seen, self.since) = (wanted.clone(), now);
+        if self.seen.as_ref() != Some(&wanted) {
+            (self.seen, self.since) = (Some(wanted.clone()), now);
         }
         let is_same = wanted.iter().collect::<BTreeSet<_>>() == known.iter().collect();
-        let is_due = !is_same && !wanted.is_empty() && now.since_ms(self.since) >= SETTLED_MS;
+        let is_due = !is_same && now.since_ms(self.since) >= SETTLED_MS;
         (is_due && self.pace.allows(now)).then_some(wanted)
     }
 }
@@ -69,7 +69,7 @@ mod tests {
         let (mut watch, known, new) = (AddressWatch::default(), texts(&["a", "b"]), texts(&["c", "b"]));
         let at = |seconds: u64| TimeMs(1_000_000 + seconds * 1_000);
         assert_eq!(watch.due(at(0), &known, &texts(&["b", "a"])), None, "the order does not matter");
-        assert_eq!(watch.due(at(100), &known, &[]), None, "not while it listens nowhere");
+        assert_eq!(watch.due(at(100), &known, &[]), None, "not for one dial that failed");
         assert_eq!(watch.due(at(200), &known, &new), None);
         assert_eq!(watch.due(at(209), &known, &new), None);
         assert_eq!(watch.due(at(210), &known, &new), Some(texts(&["b", "c"])));
@@ -79,6 +79,13 @@ mod tests {
         let many: Vec<String> = (0..9).map(|n| n.to_string()).collect();
         watch.due(at(9_000), &known, &many);
         assert_eq!(watch.due(at(9_010), &known, &many).map(|some| some.len()), Some(MAX_ADDRESSES));
+    }
+
+    #[test]
+    fn a_node_that_nobody_reaches_any_more_takes_its_addresses_back() {
+        let (mut watch, known) = (AddressWatch::default(), texts(&["a"]));
+        assert_eq!(watch.due(TimeMs(50_000), &known, &[]), None);
+        assert_eq!(watch.due(TimeMs(60_000), &known, &[]), Some(Vec::new()));
     }
 
     #[test]

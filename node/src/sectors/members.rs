@@ -34,7 +34,7 @@ pub fn registrations(roster: &Roster, sector: SectorId) -> Vec<AgentRegistration
         .collect()
 }
 
-/// Who may lead the clusters of a sector: their hosts, and beside them the sector's nodes and voters.
+/// Who may lead the clusters of a sector: their hosts, and beside them the sector's nodes and voters; all only if they can be dialled.
 #[must_use]
 pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BTreeSet<NodeId>) {
     let mut clusters = ClusterHosts::new();
@@ -42,9 +42,10 @@ pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BT
         let agents = clusters.entry(registration.cluster).or_default().entry(registration.host).or_insert(0);
         *agents = agents.saturating_add(1);
     }
+    clusters.values_mut().for_each(|hosts| hosts.retain(|host, _| roster.is_reachable(*host)));
     let record = roster.sectors.get(&sector);
-    let others = record.into_iter().flat_map(|record| record.nodes.iter().chain(&record.voters)).copied().collect();
-    (clusters, others)
+    let others = record.into_iter().flat_map(|record| record.nodes.iter().chain(&record.voters)).copied();
+    (clusters, others.filter(|node| roster.is_reachable(*node)).collect())
 }
 
 /// The cluster whose lead is the home lead of `host` in `sector`: that of its first agent there.

@@ -83,6 +83,7 @@ impl SectorService {
         loop {
             has_summaries = has_summaries || subscribe(&control, lanes::TOPIC_SUMMARY).await;
             self.follow_topology(&control).await;
+            self.dial_leads(&control);
             let is_hurried = self.look_after_copies();
             tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -120,6 +121,24 @@ impl SectorService {
             if !self.subscribed.contains(&sector) && subscribe(control, &lanes::topic_sector(sector)).await {
                 self.subscribed.insert(sector);
             }
+        }
+    }
+
+    /// A node that nobody can dial opens the connections over which its leads serve it, and those who may lead next.
+    fn dial_leads(&self, control: &Control) {
+        let (me, roster) = (self.handle.me(), self.handle.roster());
+        if roster.is_reachable(me) {
+            return;
+        }
+        let mut wanted = BTreeSet::new();
+        for cluster in roster.hosted_by(me).map(|agent| agent.cluster) {
+            wanted.extend(members::voters(&roster, cluster.sector));
+            let lease = self.handle.lease_of(cluster);
+            wanted.extend(lease.into_iter().flat_map(|lease| lease.deputy.into_iter().chain([lease.lead])));
+        }
+        for peer in wanted.into_iter().filter(|node| *node != me).filter_map(|node| roster.peer_of(node)) {
+            // A full queue of commands is met again at the next look.
+            let _ = control.connect(peer);
         }
     }
 

@@ -152,6 +152,8 @@ impl Voter {
         let actions = {
             let mut seat = self.seat.lock();
             let seat = &mut *seat;
+            // It leads itself where all hosts are behind routers, and without agents it sends no heartbeat.
+            seat.coordinator.on_seen(coordinator.node, now);
             seat.coordinator.poll(now, stamp, &seat.state, &view)
         };
         for action in actions {

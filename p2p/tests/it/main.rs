@@ -5,4 +5,5 @@ mod connections;
 mod gossip;
 mod hostile;
 mod lanes;
+mod relays;
 mod support;

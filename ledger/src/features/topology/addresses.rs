@@ -3,7 +3,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use super::{NodeRecord, index, registration, service, sponsorship};
+use super::{NodeRecord, index, registration, service, sponsorship, voters};
 use crate::rejection::Rejection;
 use crate::types::{NodeId, period_of};
 use crate::working::{Call, Stop, Working};
@@ -11,7 +11,7 @@ use crate::working::{Call, Stop, Working};
 /// Says where the account's node is to be dialled from now on.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct ChangeAddresses {
-    /// In place of all that were known, within the same limits as when it registered.
+    /// In place of all that were known, within the same limits as when it registered; none behind a router.
     pub addresses: Vec<String>,
 }
 
@@ -33,12 +33,17 @@ impl ChangeAddresses {
         let node: NodeId =
             working.read(&index::node_of_account(&call.account))?.ok_or(Rejection::NodeMissing(call.account))?;
         let mut record: NodeRecord = working.must_read(&NodeRecord::key(node))?;
-        if record.addresses == self.addresses {
+        let is_reachable = !self.addresses.is_empty() && sponsorship::is_vouched(working, call);
+        if record.addresses == self.addresses && (record.service.is_reachable || !is_reachable) {
             return Err(Rejection::AlreadyDone("the node is known at these addresses".into()).into());
         }
         record.addresses.clone_from(&self.addresses);
+        record.service.is_reachable = is_reachable;
         service::came_back(working, &mut record, period_of(working.now))?;
         working.write(NodeRecord::key(node), &record);
+        if !is_reachable && record.voter_seats > 0 {
+            voters::replace(working, node)?;
+        }
         Ok(AddressesChanged { node })
     }
 }

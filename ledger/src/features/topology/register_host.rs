@@ -13,7 +13,7 @@ use crate::features::quota;
 use crate::features::topology::index;
 use crate::parameters::Parameter;
 use crate::rejection::{Rejection, within};
-use crate::types::{AccountId, AgentId, Capabilities, ClusterId, NodeId, SectorId, Uftns, period_of};
+use crate::types::{AgentId, Capabilities, ClusterId, NodeId, SectorId, Uftns, period_of};
 use crate::working::{Call, Stop, Working};
 
 /// Agents in one transaction, at most.
@@ -62,7 +62,7 @@ impl RegisterHost {
             (Some(_), Some(node)) => return Err(Rejection::NodeExists { account: call.account, node }.into()),
             (Some(signed), None) => {
                 pay_price(working, call)?;
-                create_node(working, call.account, signed)?
+                create_node(working, call, signed)?
             }
             (None, Some(node)) => working.must_read(&NodeRecord::key(node))?,
             (None, None) => return Err(Rejection::NodeMissing(call.account).into()),
@@ -153,8 +153,7 @@ fn check_number(working: &Working<'_>, node: &NodeRecord, more: u32) -> Result<(
 
 /// A node that no validator vouches for costs money, or whoever has some would register any number of them.
 fn pay_price(working: &mut Working<'_>, call: &Call<'_>) -> Result<(), Stop> {
-    let is_validator = |sponsor: AccountId| working.chain.validators.0.iter().any(|seat| seat.account == sponsor);
-    if call.sponsor.is_some_and(is_validator) {
+    if sponsorship::is_vouched(working, call) {
         return Ok(());
     }
     let price = Uftns(working.parameter(Parameter::RegistrationPrice));
@@ -165,7 +164,8 @@ fn pay_price(working: &mut Working<'_>, call: &Call<'_>) -> Result<(), Stop> {
 }
 
 /// Gives a node its number and its indexes; the caller writes the record.
-fn create_node(working: &mut Working<'_>, account: AccountId, signed: &SignedRegistration) -> Result<NodeRecord, Stop> {
+fn create_node(working: &mut Working<'_>, call: &Call<'_>, signed: &SignedRegistration) -> Result<NodeRecord, Stop> {
+    let account = call.account;
     signed.check(&working.chain.context, &account)?;
     let registration = &signed.registration;
     let id = working.globals().counters.next_node;
@@ -177,6 +177,7 @@ fn create_node(working: &mut Working<'_>, account: AccountId, signed: &SignedReg
         working.write(key, &id);
     }
     working.globals_mut().counters.next_node = id.next();
+    let is_reachable = !registration.addresses.is_empty() && sponsorship::is_vouched(working, call);
     Ok(NodeRecord {
         id,
         transport_key: registration.transport_key.clone(),
@@ -189,6 +190,6 @@ fn create_node(working: &mut Working<'_>, account: AccountId, signed: &SignedReg
         sector: None,
         voter_seats: 0,
         agents: Vec::new(),
-        service: Service { seen: period_of(working.now), ..Service::default() },
+        service: Service { seen: period_of(working.now), is_reachable, ..Service::default() },
     })
 }

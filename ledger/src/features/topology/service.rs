@@ -11,7 +11,7 @@ use crate::working::{Stop, Working};
 /// Days of service after which a host counts as proven: it may have any number of agents, and votes in sectors.
 pub const PROVEN_DAYS: u32 = 3;
 
-/// How a host serves, by the word of most voters of its sector.
+/// How a host serves, by the word of others: most voters of its sector, and the validator who sponsored it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Service {
     /// Days on which it was there; counted up to [`PROVEN_DAYS`].
@@ -20,12 +20,14 @@ pub struct Service {
     pub seen: u64,
     /// The first day on which it was away, if it has not been seen since: its places and votes are others' until it is back.
     pub away_since: Option<u64>,
+    /// Whether a validator dialled it at its addresses. Only such nodes lead clusters, vote in sectors or validate.
+    pub is_reachable: bool,
 }
 
 impl Service {
     /// That of a node of the genesis, whose makers answer for it.
     pub(crate) const fn vouched(period: u64) -> Self {
-        Self { days: PROVEN_DAYS, seen: period, away_since: None }
+        Self { days: PROVEN_DAYS, seen: period, away_since: None, is_reachable: true }
     }
 
     /// Whether it counts for places and votes.

@@ -7,7 +7,7 @@ use crate::parameters::Parameter;
 use crate::rejection::Rejection;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, TimeMs};
-use crate::working::{Stop, Working};
+use crate::working::{Call, Stop, Working};
 
 /// The window in which sponsored registrations are counted.
 const SPONSOR_WINDOW_MS: u64 = 60_000;
@@ -44,4 +44,10 @@ pub(super) fn count(working: &mut Working<'_>, sponsor: &AccountId) -> Result<()
     window.count = window.count.saturating_add(1);
     working.write(key, &window);
     Ok(())
+}
+
+/// Whether a validator pays the fee, which it does only after a puzzle was solved and the addresses named were dialled.
+pub(super) fn is_vouched(working: &Working<'_>, call: &Call<'_>) -> bool {
+    let payer = call.sponsor.unwrap_or(call.account);
+    working.chain.validators.0.iter().any(|seat| seat.account == payer)
 }

@@ -14,7 +14,7 @@ const MAX_NODES: usize = 100_000;
 /// The voters of a new sector. Its own node comes first among equals; the caller writes that one.
 pub(super) fn name(working: &mut Working<'_>, own: &mut NodeRecord) -> Result<Vec<NodeId>, Stop> {
     let mut all = candidates(working, Some(own.id))?;
-    all.push(own.clone());
+    all.extend(own.service.is_reachable.then(|| own.clone()));
     rank(working, &mut all, own.id);
     let mut voters = Vec::new();
     for mut node in all.into_iter().take(SECTOR_VOTERS) {
@@ -29,7 +29,7 @@ pub(super) fn name(working: &mut Working<'_>, own: &mut NodeRecord) -> Result<Ve
     Ok(voters)
 }
 
-/// Gives the seats of a node that is away to others that are there; where there is nobody, it keeps them.
+/// Gives the seats of a node that is away, or that nobody can dial any more, to others that are there; where there is nobody, it keeps them.
 pub(super) fn replace(working: &mut Working<'_>, gone: NodeId) -> Result<(), Stop> {
     let sectors = working.globals().counters.next_sector;
     for id in (0..sectors.0).map(SectorId) {
@@ -67,6 +67,6 @@ fn candidates(working: &Working<'_>, but: Option<NodeId>) -> Result<Vec<NodeReco
     for (key, value) in working.scan(NodeRecord::PREFIX, MAX_NODES)? {
         nodes.push(decode_record(&key, &value)?);
     }
-    nodes.retain(|node| Some(node.id) != but);
+    nodes.retain(|node| node.service.is_reachable && Some(node.id) != but);
     Ok(nodes)
 }

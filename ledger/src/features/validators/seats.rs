@@ -63,6 +63,9 @@ pub(crate) fn change(working: &mut Working<'_>, change: &SeatChange) -> Result<(
                 working.read(&NodeRecord::key(change.node))?.ok_or(Rejection::UnknownNode(change.node))?;
             working.must_be_free(&node.account)?;
             must_be_bonded(working, &node)?;
+            if !node.service.is_reachable {
+                return Err(Rejection::NodeUnreachable(node.id).into());
+            }
             let seat = Validator { node: node.id, key, account: node.account };
             if seats.iter().any(|other| other.key == key) {
                 return Err(Rejection::AlreadyDone(format!("key {key} holds a seat")).into());

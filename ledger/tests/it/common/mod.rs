@@ -215,6 +215,13 @@ impl World {
         self.run(10, vec![signed]).1.outcomes.remove(0)
     }
 
+    /// As [`Self::one`], with the fee paid by node `sponsor`'s account.
+    pub fn sponsored(&mut self, from: &SecretKey, op: Operation, sponsor: u8) -> Outcome {
+        let mut signed = Transaction { sponsor: Some(id_of(&key(sponsor))), ..self.tx(from, op) }.sign(&[from]);
+        signed.add_sponsor_signature(&key(sponsor));
+        self.run(10, vec![signed]).1.outcomes.remove(0)
+    }
+
     /// Carries it out, in a block of its own; gives the name of what it made, and what it did.
     pub fn must(&mut self, from: &SecretKey, op: Operation) -> (Hash, Outcome) {
         let signed = self.signed(from, op);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_core::event::{ArrivalParams, Event, EventKind, SignedEvent, Strategy};
-use mesh30k_core::hosted::Replay;
+use mesh30k_core::hosted::{Replay, ReplayedEnvironment};
 use mesh30k_core::lead::{Fencing, Lease, LeaseError, LeaseTable, Tenure};
 use mesh30k_core::time::TimeUs;
 use mesh30k_core::wire::{Frame, MAX_BODY_BYTES};
@@ -226,8 +226,7 @@ impl Trio {
             link: Box::new(DirectLink { me, peers: self.peers.clone(), sent_down: self.sent_down.clone() }),
             clock: ArrivalClock::new(|wall_us| Now { wall_us, mesh: TimeUs(wall_us), corrected_us: 0 }),
             rules: Arc::new(move || Ok(read.lock().unwrap().clone())),
-            replay: replay(),
-            seed: 5,
+            environment: Some(ReplayedEnvironment::new(5, replay())),
             harness: Harness::enabled(),
             metrics,
         });

@@ -45,7 +45,48 @@ pub trait Environment: Debug {
     fn around(&self, now_us: i64, agent: &HostedAgent) -> Self::Around;
 }
 
-/// Replayed round trips, drawn clocks and work: what hosted agents of a real node live in. Timers are the machine's own.
+/// With none, an agent is a part of its node: there is no way between the two, it reads the machine's clock and has nothing to prepare.
+impl<E: Environment> Environment for Option<E> {
+    type Around = Option<E::Around>;
+
+    fn around(&self, now_us: i64, agent: &HostedAgent) -> Self::Around {
+        self.as_ref().map(|environment| environment.around(now_us, agent))
+    }
+}
+
+impl<A: AgentEnvironment> AgentEnvironment for Option<A> {
+    const FORETOLD: bool = A::FORETOLD;
+
+    fn forward_us(&mut self, at_us: i64) -> Option<i64> {
+        self.as_mut().map_or(Some(0), |around| around.forward_us(at_us))
+    }
+
+    fn return_us(&mut self, at_us: i64) -> Option<i64> {
+        self.as_mut().map_or(Some(0), |around| around.return_us(at_us))
+    }
+
+    fn work_us(&mut self, at_us: i64, kappa: f64) -> Option<i64> {
+        self.as_mut().map_or(Some(0), |around| around.work_us(at_us, kappa))
+    }
+
+    fn timer_late_us(&mut self, at_us: i64) -> i64 {
+        self.as_mut().map_or(0, |around| around.timer_late_us(at_us))
+    }
+
+    fn read(&self, at_us: i64) -> LocalTimeUs {
+        self.as_ref().map_or(LocalTimeUs(at_us), |around| around.read(at_us))
+    }
+
+    fn host_clock(&mut self, at_us: i64) -> Option<HostClock> {
+        self.as_mut()?.host_clock(at_us)
+    }
+
+    fn true_time_of(&self, local: LocalTimeUs) -> i64 {
+        self.as_ref().map_or(local.0, |around| around.true_time_of(local))
+    }
+}
+
+/// Replayed round trips, drawn clocks and work: what the agents of a local testnet live in. Timers are the machine's own.
 #[derive(Clone, Debug)]
 pub struct ReplayedEnvironment {
     seed: u64,

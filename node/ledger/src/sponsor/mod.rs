@@ -13,13 +13,14 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::execute::check;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::operation::{Operation, RegisterHost};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_p2p::{AddressPrefix, Pass, PeerId, Reply};
-use mesh30k_runtime::{clock, supervise};
+use mesh30k_p2p::{AddressPrefix, Multiaddr, Pass, PeerId, PeerInfo, Reply, dial_back};
+use mesh30k_runtime::{clock, roster, supervise};
 use tokio::sync::mpsc;
 
 use super::handle::{LedgerHandle, SubmitError};
@@ -99,8 +100,9 @@ impl SponsorService {
             return Err("it names another sponsor".to_owned());
         }
         let terms = self.ledger.read(terms).map_err(|error| error.to_string())?;
-        let info = self.ledger.control().peers().into_iter().find(|info| info.peer == peer);
-        let prefix = info.map_or(AddressPrefix::Other, |info| AddressPrefix::of(&info.address));
+        // A relay hides the address that requests are counted by.
+        let info = self.ledger.control().peer(&peer).filter(|info| !info.is_relayed()).ok_or("ask without a relay")?;
+        let prefix = AddressPrefix::of(&info.address);
         match self.desk.take(clock::monotonic(), prefix, solution.map_or(0, |solution| solution.tries), terms) {
             Ok(()) => {}
             Err(Declined::Harder { tries }) => return Ok(SponsorAnswer::Harder { tries }),
@@ -114,6 +116,7 @@ impl SponsorService {
         if terms.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
         }
+        check_addresses(&self.ledger, &info, &signed.tx).await?;
         match self.ledger.submit(*signed) {
             Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
             Err(error @ SubmitError::Rejected(_)) => Err(error.to_string()),
@@ -148,4 +151,23 @@ async fn check_work(
     let checked = supervise::spawn_blocking("puzzle", move || puzzle.is_solved_by(&solution)).await;
     let is_solved = checked.map_err(|error| error.to_string())?;
     if is_solved { Ok(()) } else { Err("its puzzle is not solved".to_owned()) }
+}
+
+/// Whether the node takes connections where it says: the ledger takes a validator's sponsorship as its word on that.
+async fn check_addresses(ledger: &LedgerHandle, asker: &PeerInfo, tx: &Transaction) -> Result<(), String> {
+    let (peer, named) = match &tx.op {
+        Operation::RegisterHost(RegisterHost { node: Some(node), .. }) => {
+            (roster::peer_of(&node.registration.transport_key), &node.registration.addresses)
+        }
+        Operation::ChangeAddresses(change) => {
+            let node = ledger.read(|state| query::node_of_account(state, &tx.account)).ok().flatten();
+            (node.and_then(|node| ledger.roster().peer_of(node)), &change.addresses)
+        }
+        _ => return Ok(()),
+    };
+    let addresses: Vec<Multiaddr> = named.iter().filter_map(|text| text.parse().ok()).collect();
+    if named.is_empty() || (peer == Some(asker.peer) && dial_back(asker, &addresses).await) {
+        return Ok(());
+    }
+    Err("the node answers at none of its addresses; open its port, or name none".to_owned())
 }

@@ -1,0 +1,115 @@
+//! Whether others can dial this node: validators try it, again and again, for routers and addresses change. What they find goes to the
+//! ledger by [`crate::join`]; see docs/operating/behind-a-router.md.
+
+mod finding;
+mod wire;
+mod witness;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_ledger::query;
+use mesh30k_ledger_service::LedgerHandle;
+use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, ip_of, port_of};
+use mesh30k_runtime::supervise::spawn_restarted;
+use mesh30k_runtime::{lanes, pulse};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+pub use self::finding::Finding;
+use self::wire::{Answer, Question};
+
+/// Validators asked at a time: two tell the kind of router.
+const WITNESSES: usize = 2;
+/// Pause while nothing is known, which a registration waits for;
+const ASK_SOON: Duration = Duration::from_millis(250);
+/// after news, so that one lost packet is corrected before the ledger hears of it;
+const ASK_AGAIN: Duration = Duration::from_secs(4);
+/// and otherwise.
+const ASK_EVERY: Duration = Duration::from_secs(60);
+
+/// The newest finding; none before a validator has answered.
+pub type Findings = watch::Receiver<Option<Finding>>;
+
+/// Starts to ask, and to answer others. `announced` is where the operator says this node is reached, if anywhere.
+pub(crate) fn start(
+    ledger: &LedgerHandle,
+    control: &Control,
+    announced: Vec<String>,
+    stop: &CancellationToken,
+) -> Result<Findings, AcceptError> {
+    let (found, findings) = watch::channel(None);
+    let asker = Asker { ledger: ledger.clone(), control: control.clone(), announced, found };
+    let kept = (asker, control.accept(lanes::DIAL_BACK)?, stop.clone());
+    spawn_restarted("reachability", kept, |(asker, inbox, stop)| {
+        Box::pin(async {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = asker.run() => {}
+                () = witness::serve(inbox, &asker.ledger, &asker.control) => {}
+            }
+        })
+    });
+    Ok(findings)
+}
+
+struct Asker {
+    ledger: LedgerHandle,
+    control: Control,
+    announced: Vec<String>,
+    found: watch::Sender<Option<Finding>>,
+}
+
+impl Asker {
+    async fn run(&self) {
+        // Each node has witnesses of its own, and keeps them while they answer.
+        let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
+        loop {
+            let Some(finding) = self.measure(first).await else {
+                first = first.wrapping_add(1);
+                let is_known = self.found.borrow().is_some();
+                pulse::sleep(if is_known { ASK_AGAIN } else { ASK_SOON }).await;
+                continue;
+            };
+            // A full queue of commands is met again with the next finding.
+            let _ = self.control.listen_at_relays(finding.addresses.is_empty());
+            let is_news = self.found.send_replace(Some(finding.clone())).as_ref() != Some(&finding);
+            if is_news {
+                tracing::info!(reached_at = ?finding.addresses, nat = ?finding.nat, "validators dialled this node back");
+            }
+            pulse::sleep(if is_news { ASK_AGAIN } else { ASK_EVERY }).await;
+        }
+    }
+
+    async fn measure(&self, first: usize) -> Option<Finding> {
+        let listening = self.control.listen_addresses();
+        let question = if self.announced.is_empty() {
+            Question::Ports(listening.iter().filter_map(port_of).collect::<BTreeSet<_>>().into_iter().collect())
+        } else {
+            Question::Announced(self.announced.clone())
+        };
+        let answers = join_all(self.witnesses(first)?.into_iter().map(|peer| self.ask(peer, &question))).await;
+        let answers: Vec<Answer> = answers.into_iter().flatten().collect();
+        Finding::of(&question, &answers, &listening.iter().filter_map(ip_of).collect::<Vec<_>>())
+    }
+
+    /// Connected validators, from the `first` on.
+    fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
+        let (roster, validators) = (self.ledger.roster(), self.ledger.read(|state| query::validator_set(state)).ok()?);
+        let peers = validators.0.iter().filter_map(|seat| roster.peer_of(seat.node));
+        let mut connected: Vec<PeerId> = peers.filter(|peer| self.control.is_connected(peer)).collect();
+        let turn = first.checked_rem(connected.len())?;
+        connected.rotate_left(turn);
+        connected.truncate(WITNESSES);
+        Some(connected)
+    }
+
+    async fn ask(&self, peer: PeerId, question: &Question) -> Option<Answer> {
+        let body = postcard::to_stdvec(question).ok()?.into();
+        let answer = self.control.request(peer, lanes::DIAL_BACK, body, DIAL_BACK_TIMEOUT.saturating_mul(2)).await;
+        let answer: Answer = postcard::from_bytes(&answer.ok()?).ok()?;
+        // Who dialled this node by a name knows no host to try ports at.
+        (answer.observed.is_some() || matches!(question, Question::Announced(_))).then_some(answer)
+    }
+}
