@@ -16,6 +16,7 @@
 
 pub mod authority;
 pub mod block;
+pub mod checkpoint;
 pub mod codec;
 mod due_event;
 pub mod execute;

@@ -49,6 +49,7 @@ pub enum Domain {
     Restart,
     RestartStatement,
     NodeRegistration,
+    NetworkFile,
 }
 
 impl Domain {
@@ -73,6 +74,7 @@ impl Domain {
             Self::Restart => "mesh30k restart v2",
             Self::RestartStatement => "mesh30k restart statement v1",
             Self::NodeRegistration => "mesh30k node registration v1",
+            Self::NetworkFile => "mesh30k network file v1",
         }
     }
 }

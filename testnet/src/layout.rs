@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_config::datadir::{self, DataDir, DataDirError};
-use mesh30k_config::{GenesisSource, NetworkFile, Value, compose};
+use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile, Value, compose};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_keys::keystore::{Kdf, KeyName, Keystore, Passphrase};
 use mesh30k_ledger::features::topology::NodeRegistration;
@@ -27,7 +27,7 @@ use mesh30k_ledger::types::{Hash, Region, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use serde::{Deserialize, Serialize};
 
-use crate::genesis::{self, CHAIN, Founder, Person};
+use crate::genesis::{self, Founder, Person};
 use crate::ports::Ports;
 use crate::size::Size;
 
@@ -208,11 +208,11 @@ impl Layout {
 
     fn write(&self) -> Result<()> {
         write(&self.genesis_file(), &serde_json::to_vec_pretty(&self.genesis)?)?;
-        let network = NetworkFile {
-            chain: CHAIN.to_owned(),
-            genesis: GenesisSource::Path(PathBuf::from("genesis.json")),
-            bootstrap: self.bootstrap().map(str::to_owned).collect(),
-        };
+        let entry =
+            |node: &NodeLayout| BootstrapNode { name: node.name.clone(), addresses: vec![node.address.clone()] };
+        let bootstrap = self.nodes.iter().take(BOOTSTRAP_NODES).map(entry).collect();
+        let mut network = NetworkFile::new(NetworkDescription::of(self.genesis.clone(), bootstrap))?;
+        network.sign(&self.unlock(OPERATOR)?)?;
         write(&self.network_file(), network.to_json().as_bytes())?;
         self.nodes.iter().try_for_each(|node| write(&node.config, self.config_of(node)?.as_bytes()))?;
         let kept = Kept { dir: self.dir.clone(), size: self.size, nodes: self.nodes.clone() };
@@ -377,8 +377,9 @@ mod tests {
         assert!(genesis.initial_changes().is_ok());
         assert_eq!((genesis.nodes.len(), genesis.validators.0.len()), (2, 2));
         let network = NetworkFile::read(&layout.network_file()).unwrap();
-        assert_eq!(network.bootstrap.len(), 3);
-        assert_eq!(serde_json::from_str::<Genesis>(&network.genesis_json().unwrap()).unwrap().hash(), genesis.hash());
+        assert_eq!(network.bootstrap().len(), 3);
+        assert_eq!(network.genesis().hash(), genesis.hash());
+        network.verify(TimeMs(wall_ms())).unwrap();
         let configs: Vec<_> =
             layout.nodes.iter().map(|node| Layers::new().file(&node.config).unwrap().finish().unwrap()).collect();
         assert_eq!(configs.iter().map(|config| config.agents.count).sum::<u32>(), 31);

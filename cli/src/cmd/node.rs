@@ -183,11 +183,11 @@ impl InitArgs {
         let (config, genesis) = (folder.join(CONFIG_FILE), folder.join(GENESIS_FILE));
         if config.exists() && genesis.exists() {
             let own: Genesis = read_json(&genesis, GENESIS_BYTES_MAX, "a genesis")?;
-            if own.hash() != read_genesis(&network)?.1.hash() {
+            if own.hash() != network.genesis().hash() {
                 let shown = folder.display();
                 return Err(UsageError(format!(
                     "the node in {shown} belongs to another network of the name {}; choose another folder with --dir",
-                    network.chain
+                    own.chain
                 ))
                 .into());
             }
@@ -200,16 +200,14 @@ impl InitArgs {
             return Ok(std::path::absolute(dir)?);
         }
         let (xdg, home) = (std::env::var("XDG_DATA_HOME").ok(), std::env::var("HOME").ok());
-        Ok(datadir::default_path(&network.chain, xdg.as_deref(), home.as_deref())?)
+        Ok(datadir::default_path(network.genesis().chain.as_str(), xdg.as_deref(), home.as_deref())?)
     }
 
     /// Makes the node's folder; an existing configuration is never overwritten.
     pub(crate) fn init(&self) -> Result<PathBuf> {
         let network = NetworkFile::read(&self.network)?;
-        let (genesis_json, genesis) = read_genesis(&network)?;
-        if genesis.chain.to_string() != network.chain {
-            bail!("the network file is for chain {}, its genesis for chain {}", network.chain, genesis.chain);
-        }
+        // Whatever the time: founders make their nodes before the network starts.
+        network.verify_signatures()?;
         let folder = self.folder(&network)?;
         let config = folder.join(CONFIG_FILE);
         if config.exists() {
@@ -218,7 +216,7 @@ impl InitArgs {
         let text = self.compose(&network, &folder)?;
         let data = DataDir::open(&folder)?;
         let identity = NodeIdentity::load_or_create(&data.keys())?;
-        fs::write(folder.join(GENESIS_FILE), genesis_json)
+        fs::write(folder.join(GENESIS_FILE), serde_json::to_vec_pretty(network.genesis())?)
             .with_context(|| format!("writing {}", folder.join(GENESIS_FILE).display()))?;
         // Last: a folder with a configuration is complete.
         write_new(&config, &text)?;
@@ -229,11 +227,9 @@ impl InitArgs {
 
     fn compose(&self, network: &NetworkFile, folder: &Path) -> Result<String> {
         let path = |path: PathBuf| Value::Text(path.display().to_string());
-        let mut settings = vec![
-            ("network.genesis", path(folder.join(GENESIS_FILE))),
-            ("network.bootstrap", Value::List(network.bootstrap.clone())),
-            ("node.data_dir", path(folder.to_owned())),
-        ];
+        let mut settings =
+            vec![("network.genesis", path(folder.join(GENESIS_FILE))), ("node.data_dir", path(folder.to_owned()))];
+        settings.extend(network.settings());
         if let Some(agents) = self.agents {
             settings.push(("agents.count", Value::Integer(i64::from(agents))));
         }
@@ -255,13 +251,6 @@ impl InitArgs {
         }
         Ok(compose(&settings)?)
     }
-}
-
-/// The genesis of a network, as text too.
-fn read_genesis(network: &NetworkFile) -> Result<(String, Genesis)> {
-    let text = network.genesis_json()?;
-    let genesis = serde_json::from_str(&text).context("the network's genesis can't be read")?;
-    Ok((text, genesis))
 }
 
 /// The next free port, when somebody listens at the usual one, as another node on this machine does.

@@ -92,7 +92,7 @@ pub fn keys_of(data_dir: &Path) -> PathBuf {
 /// # Errors
 /// [`DataDirError::BadChainName`] for a name that would leave the folder, [`DataDirError::NoHome`].
 pub fn default_path(chain: &str, xdg_data_home: Option<&str>, home: Option<&str>) -> Result<PathBuf, DataDirError> {
-    if !crate::is_chain_name(chain) {
+    if mesh30k_ledger::types::ChainId::new(chain).is_err() {
         return Err(DataDirError::BadChainName { name: chain.chars().take(64).collect() });
     }
     Ok(data_home(xdg_data_home, home)?.join(chain))

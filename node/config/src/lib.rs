@@ -18,8 +18,7 @@ pub use error::{ConfigError, Origin};
 pub use explain::{compose, explain};
 pub use layers::Layers;
 pub use listen::{ListenError, bind};
-use network_file::is_chain_name;
-pub use network_file::{GenesisSource, NetworkFile, NetworkFileError};
+pub use network_file::{BootstrapNode, NetworkDescription, NetworkFile, NetworkFileError};
 pub use schema::Value;
 pub use settings::{
     AgentSettings, ApiSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings, NetworkSettings,

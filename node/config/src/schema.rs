@@ -86,6 +86,13 @@ pub(super) const KEYS: &[Key] = &[
     key("network.genesis", Kind::Text, r#""""#, "", "Path of the genesis file (JSON); empty: from the network file."),
     key("network.bootstrap", Kind::Addresses, "[]", "", "Addresses of nodes to meet first, with /p2p/PEER at the end."),
     key(
+        "network.checkpoint",
+        Kind::Text,
+        r#""""#,
+        "",
+        "A block that the chain must have, from the network file; empty: none.",
+    ),
+    key(
         "node.data_dir",
         Kind::Text,
         r#""""#,

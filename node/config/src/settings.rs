@@ -46,6 +46,8 @@ pub struct NetworkSettings {
     pub genesis: PathBuf,
     /// Nodes to meet first, as multiaddresses.
     pub bootstrap: Vec<String>,
+    /// A block that the chain must have; empty if none is known.
+    pub checkpoint: String,
 }
 
 /// Section `node`.

@@ -166,48 +166,9 @@ fn a_port_in_use_is_named() {
     assert!(error.to_string().starts_with(&expected), "{error}");
 }
 
-fn network(text: &str) -> Result<NetworkFile, NetworkFileError> {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("net.json");
-    fs::write(&path, text).unwrap();
-    NetworkFile::read(&path)
-}
-
-#[test]
-fn a_network_file_has_its_genesis_beside_or_inside() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("net.json");
-    fs::write(&path, r#"{"chain": "local-1", "genesis": "genesis.json", "bootstrap": ["/ip4/10.0.0.1/tcp/1"]}"#)
-        .unwrap();
-    fs::write(dir.path().join("genesis.json"), r#"{"time": 18446744073709551615}"#).unwrap();
-    let beside = NetworkFile::read(&path).unwrap();
-    assert_eq!(beside.genesis_json().unwrap(), r#"{"time": 18446744073709551615}"#);
-    let inside = NetworkFile { genesis: GenesisSource::Inline(serde_json::json!({"time": u64::MAX})), ..beside };
-    let again = network(&inside.to_json()).unwrap();
-    assert_eq!(again, inside);
-    assert_eq!(again.genesis_json().unwrap(), r#"{"time":18446744073709551615}"#);
-}
-
-#[test]
-fn bad_network_files_are_refused_by_key() {
-    let message = |text: &str| network(text).unwrap_err().to_string();
-    assert!(message("[]").contains("not a JSON object"));
-    assert!(message(r#"{"chain": "a", "genesis": "g", "bootsrap": []}"#).contains("did you mean bootstrap?"));
-    assert!(message(r#"{"chain": "../a", "genesis": "g"}"#).contains("chain must be"));
-    assert!(message(r#"{"chain": "a"}"#).contains("genesis must be"));
-    assert!(message(r#"{"chain": "a", "genesis": "g", "bootstrap": [1]}"#).contains("bootstrap must be"));
-    let missing = network(r#"{"chain": "a", "genesis": "g"}"#).unwrap();
-    assert!(matches!(missing.genesis_json(), Err(NetworkFileError::Read { .. })));
-}
-
 #[test]
 fn files_of_windows_are_read() {
     let home = tempfile::tempdir().unwrap();
-    let (network, genesis) = (home.path().join("network.json"), home.path().join("genesis.json"));
-    fs::write(&genesis, "\u{feff}{}\r\n").unwrap();
-    fs::write(&network, "\u{feff}{\"chain\":\"a\",\r\n\"genesis\":\"genesis.json\"}\r\n").unwrap();
-    let read = NetworkFile::read(&network).unwrap();
-    assert_eq!((read.chain.as_str(), read.genesis_json().unwrap().trim()), ("a", "{}"));
     let config = home.path().join("node.toml");
     fs::write(&config, "\u{feff}[agents]\r\ncount = 7\r\n").unwrap();
     assert_eq!(Layers::new().file(&config).unwrap().finish().unwrap().agents.count, 7);
