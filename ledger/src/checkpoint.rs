@@ -2,9 +2,11 @@
 //!
 //! Validators who have left keep their keys, and have nothing to lose by certifying another past to a newcomer who knows only the genesis.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
+use crate::finality::{Header, ValidatorSet};
 use crate::types::{BlockId, Epoch, Hash, Height, serde_as_text};
 
 /// A final block and who certified it; as text `HEIGHT:BLOCK:EPOCH:VALIDATORS`.
@@ -21,6 +23,48 @@ pub struct Checkpoint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a checkpoint is HEIGHT:BLOCK:EPOCH:VALIDATORS, as a network file has it")]
 pub struct CheckpointSyntaxError;
+
+/// What can't be of the chain that has the checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+pub enum CheckpointError {
+    #[error("block {height} of epoch {epoch} contradicts the checkpoint at block {checkpoint}")]
+    Block { height: Height, epoch: Epoch, checkpoint: Height },
+    #[error("the validators of epoch {0} are others than the checkpoint names")]
+    Validators(Epoch),
+}
+
+impl Checkpoint {
+    /// Whether a block can lie on its chain, along which epochs never fall.
+    ///
+    /// # Errors
+    /// [`CheckpointError::Block`].
+    pub fn check_block(&self, height: Height, epoch: Epoch, block: BlockId) -> Result<(), CheckpointError> {
+        let fits = match height.cmp(&self.height) {
+            Ordering::Less => epoch <= self.epoch,
+            Ordering::Equal => (epoch, block) == (self.epoch, self.block),
+            Ordering::Greater => epoch >= self.epoch,
+        };
+        if fits { Ok(()) } else { Err(CheckpointError::Block { height, epoch, checkpoint: self.height }) }
+    }
+
+    /// As [`Self::check_block`].
+    ///
+    /// # Errors
+    /// [`CheckpointError::Block`].
+    pub fn check_header(&self, header: &Header) -> Result<(), CheckpointError> {
+        self.check_block(header.height, header.epoch, header.id())
+    }
+
+    /// Whether these can be the validators of an epoch. Hand-overs skip no epoch: who checks each can't be led around the checkpoint.
+    ///
+    /// # Errors
+    /// [`CheckpointError::Validators`].
+    pub fn check_validators(&self, epoch: Epoch, validators: &ValidatorSet) -> Result<(), CheckpointError> {
+        let differs = epoch == self.epoch && validators.hash() != self.validators;
+        if differs { Err(CheckpointError::Validators(epoch)) } else { Ok(()) }
+    }
+}
 
 impl fmt::Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -41,3 +85,28 @@ impl FromStr for Checkpoint {
 }
 
 serde_as_text!(Checkpoint);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AT: Checkpoint =
+        Checkpoint { height: Height(10), block: Hash([1; 32]), epoch: Epoch(2), validators: Hash([2; 32]) };
+
+    #[test]
+    fn only_blocks_that_can_lie_on_its_chain_pass() {
+        let passes = |height, epoch, block| AT.check_block(Height(height), Epoch(epoch), Hash([block; 32])).is_ok();
+        assert!(passes(9, 1, 7) && passes(9, 2, 7) && passes(10, 2, 1) && passes(11, 2, 7) && passes(11, 3, 7));
+        assert!(!passes(10, 2, 7) && !passes(10, 1, 1), "another block in its place");
+        assert!(!passes(11, 1, 7), "former validators go on");
+        assert!(!passes(9, 3, 7), "former validators hand over to their own");
+    }
+
+    #[test]
+    fn it_is_read_as_it_is_written() {
+        assert_eq!(AT.to_string().parse(), Ok(AT));
+        for text in [String::new(), "10".to_owned(), format!("{AT}:1")] {
+            assert_eq!(text.parse::<Checkpoint>(), Err(CheckpointSyntaxError));
+        }
+    }
+}

@@ -143,6 +143,7 @@ impl Node {
         let mut foundation = Foundation::start(FoundationParts {
             network: network_config(config, &genesis, identity.transport()?, &store_id)?,
             genesis,
+            checkpoint: config.network.checkpoint(),
             kv,
             ledger: config.ledger.clone(),
             identity: &identity,

@@ -52,7 +52,7 @@ pub enum DataDirError {
     #[error("{path} is damaged: it must hold 64 hexadecimal digits; restore it from a backup")]
     StoreIdDamaged { path: PathBuf },
     /// The network's name can't be a folder's.
-    #[error("chain name {name:?} can't be a folder: use 1 to 64 of a-z, A-Z, 0-9, '-', '_' and '.', not '.' first")]
+    #[error("chain name {name:?} can't be a folder: use 1 to 32 of a-z, 0-9 and '-'")]
     BadChainName { name: String },
     /// Nobody says where data may go.
     #[error("neither XDG_DATA_HOME nor HOME is set to an absolute path; set node.data_dir")]

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use mesh30k_execution::HostFunction;
+use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::types::Region;
 
 use super::error::{ConfigError, Origin};
@@ -46,6 +47,8 @@ pub(super) enum Kind {
     Grants,
     /// A path or an `http://` address; empty means "not set".
     GridSource,
+    /// As a network file has it; empty means "not set".
+    Checkpoint,
 }
 
 #[derive(Debug)]
@@ -87,7 +90,7 @@ pub(super) const KEYS: &[Key] = &[
     key("network.bootstrap", Kind::Addresses, "[]", "", "Addresses of nodes to meet first, with /p2p/PEER at the end."),
     key(
         "network.checkpoint",
-        Kind::Text,
+        Kind::Checkpoint,
         r#""""#,
         "",
         "A block that the chain must have, from the network file; empty: none.",
@@ -304,6 +307,7 @@ impl Key {
             Kind::Loopback => "a loopback address with a port".to_owned(),
             Kind::Addresses => "a list of addresses like /ip4/192.0.2.1/tcp/7430".to_owned(),
             Kind::Shares => "shares like A=10,B=8,C=5".to_owned(),
+            Kind::Checkpoint => "HEIGHT:BLOCK:EPOCH:VALIDATORS".to_owned(),
             Kind::Grants => "a list of host functions".to_owned(),
             Kind::GridSource => "a path or an http:// address".to_owned(),
         }
@@ -395,6 +399,9 @@ impl Key {
                 "it must be a path or an http:// address; for https, let a timer fetch the file (see docs/carbon.md)"
                     .to_owned(),
             ),
+            Kind::Checkpoint if !text.is_empty() => {
+                text.parse::<Checkpoint>().map(|_| ()).map_err(|error| error.to_string())
+            }
             Kind::Addresses => check_address(text),
             Kind::Shares => text.parse::<ClassShares>().map(|_| ()),
             Kind::Grants => text.parse::<HostFunction>().map(|_| ()).map_err(|error| error.to_string()),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use mesh30k_consensus::storage::RocksMemory;
+use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::types::AgentClass;
 use mesh30k_runtime::telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
@@ -46,8 +47,16 @@ pub struct NetworkSettings {
     pub genesis: PathBuf,
     /// Nodes to meet first, as multiaddresses.
     pub bootstrap: Vec<String>,
-    /// A block that the chain must have; empty if none is known.
-    pub checkpoint: String,
+    /// Empty if none is known.
+    checkpoint: String,
+}
+
+impl NetworkSettings {
+    /// A block that the chain must have; its text was checked when it was set.
+    #[must_use]
+    pub fn checkpoint(&self) -> Option<Checkpoint> {
+        self.checkpoint.parse().ok()
+    }
 }
 
 /// Section `node`.

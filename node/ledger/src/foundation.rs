@@ -9,6 +9,7 @@ use mesh30k_consensus::group::StoreId;
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::storage::KvStore;
 use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_p2p::{AcceptError, Control, Events, SpawnError, Spawner, TaskKind};
@@ -41,6 +42,8 @@ pub enum FoundationError {
 pub struct FoundationParts<'a> {
     /// The chain's beginning.
     pub genesis: Genesis,
+    /// A block that the chain must have.
+    pub checkpoint: Option<Checkpoint>,
     /// The node's database.
     pub kv: Arc<dyn KvStore>,
     /// The ledger's memory, and when a snapshot is fetched.
@@ -96,6 +99,7 @@ impl Foundation {
         // Reads much: whoever asks meanwhile still gets an answer.
         let ledger = LedgerParts {
             genesis: parts.genesis,
+            checkpoint: parts.checkpoint,
             kv: parts.kv,
             settings: parts.ledger,
             identity: parts.identity,

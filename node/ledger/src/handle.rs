@@ -1,5 +1,6 @@
 //! What the rest of the node sees of the ledger.
 
+mod checkpoint;
 mod intake;
 mod past;
 mod proofs;
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use mesh30k_chain::{LedgerStore, Mempool, Shared, SignatureCache, StoredBlock};
 use mesh30k_consensus::finality::HaltReport;
 use mesh30k_consensus::raft::Group;
+use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
 use mesh30k_ledger::genesis::Genesis;
@@ -89,6 +91,7 @@ pub(crate) struct ValidatorSide {
 struct Inner {
     context: ChainContext,
     genesis: Genesis,
+    checkpoint: Option<Checkpoint>,
     store: LedgerStore,
     roster: SharedRoster,
     signatures: Arc<SignatureCache>,
@@ -121,6 +124,7 @@ pub struct LedgerHandle(Arc<Inner>);
 /// What a handle is made of.
 pub(crate) struct HandleParts {
     pub(crate) genesis: Genesis,
+    pub(crate) checkpoint: Option<Checkpoint>,
     pub(crate) store: LedgerStore,
     pub(crate) roster: SharedRoster,
     pub(crate) tip: FinalBlockTip,
@@ -137,6 +141,7 @@ impl LedgerHandle {
         Self(Arc::new(Inner {
             context: parts.genesis.context(),
             genesis: parts.genesis,
+            checkpoint: parts.checkpoint,
             store: parts.store,
             roster: parts.roster,
             signatures: Arc::new(SignatureCache::default()),

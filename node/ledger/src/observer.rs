@@ -119,6 +119,10 @@ impl ObserverDriver {
     }
 
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
+        let header = announcement.block.as_ref().map_or(&announcement.header, |block| &block.header);
+        if self.ledger.misses_checkpoint(header) {
+            return Vec::new();
+        }
         match announcement.block {
             Some(block) => self.observer.on_block(now(), from, block, announcement.certificate),
             None => self.observer.on_announcement(now(), from, announcement.header, announcement.certificate),
@@ -134,6 +138,10 @@ impl ObserverDriver {
         }
         for (block, certificate) in blocks {
             if self.is_epoch_over {
+                break;
+            }
+            if self.ledger.misses_checkpoint(&block.header) {
+                tracing::warn!(%from, height = %block.header.height, "this peer's chain misses the checkpoint");
                 break;
             }
             if self.follower.keeps(self.observer.tip(), &block, &certificate) {

@@ -10,6 +10,7 @@ use mesh30k_chain::{
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotError};
 use mesh30k_ledger::authority::Authority;
+use mesh30k_ledger::checkpoint::CheckpointError;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::handover::Handover;
 use mesh30k_ledger::query;
@@ -46,6 +47,10 @@ pub(crate) enum TakeError {
     Refused(#[from] SnapshotError),
     #[error("the peer's hand-overs of the chain were refused")]
     ValidatorSetProof(#[from] ValidatorSetProofError),
+    #[error("the peer shows another past: {0}")]
+    OtherPast(#[from] CheckpointError),
+    #[error("its validators had left by the checkpoint")]
+    BeforeCheckpoint,
     #[error("the ledger's storage failed: {0}")]
     Storage(String),
 }
@@ -59,6 +64,7 @@ impl TakeError {
                 !matches!(error, SnapshotError::UnknownValidators { .. } | SnapshotError::NotAbove { .. })
             }
             Self::ValidatorSetProof(error) => matches!(error, ValidatorSetProofError::Authority(_)),
+            Self::OtherPast(_) => true,
             _ => false,
         }
     }
@@ -294,6 +300,14 @@ async fn offer_of(
     let (authority, handovers) = follow_handovers(ledger, control, peer, followed).await?;
     let own = ledger.chain_status().tip.height;
     let manifest = Manifest::decode(&bytes)?.verify(&ledger.context(), authority.validators(), own)?;
+    if let Some(checkpoint) = ledger.checkpoint() {
+        let (epoch, _) = authority.place();
+        checkpoint.check_header(&manifest.manifest().header)?;
+        checkpoint.check_validators(epoch, authority.validators())?;
+        if epoch < checkpoint.epoch {
+            return Err(TakeError::BeforeCheckpoint);
+        }
+    }
     Ok(Some(Offer { manifest, handovers }))
 }
 
@@ -316,6 +330,12 @@ async fn follow_handovers(
     let mut last = Vec::new();
     while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
         let next = shown.verify(authority.clone())?;
+        if let Some(checkpoint) = ledger.checkpoint() {
+            checkpoint.check_validators(authority.place().0, authority.validators())?;
+            for handover in &shown.handovers {
+                checkpoint.check_validators(handover.leads_to().0, handover.validators())?;
+            }
+        }
         if shown.certificate.is_some() {
             last.extend(shown.handovers);
             return Ok((next, last));

@@ -9,6 +9,7 @@ use mesh30k_consensus::finality::{FinalTip, SignLog, SignLogError, SignLogExpect
 use mesh30k_consensus::raft::GroupError;
 use mesh30k_consensus::storage::{KvStore, StoreError};
 use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::checkpoint::{Checkpoint, CheckpointError};
 use mesh30k_ledger::genesis::{Genesis, GenesisError};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
@@ -43,6 +44,9 @@ pub enum LedgerStartError {
     /// The data directory belongs to another chain.
     #[error("this data directory holds chain {found}, the network's genesis is {expected}; use another data directory")]
     OtherChain { found: Hash, expected: Hash },
+    /// What is on disk is another past than the operators signed.
+    #[error("this data directory holds another chain than the network file ({0}); join anew in another one")]
+    OtherPast(#[from] CheckpointError),
     /// The disk of a known node was wiped or swapped.
     #[error(
         "this data directory is new, but node {node} is registered with another one (store {registered}): a node whose disk \
@@ -74,6 +78,8 @@ pub enum LedgerStartError {
 pub struct LedgerParts<'a> {
     /// The chain's beginning.
     pub genesis: Genesis,
+    /// A block that the chain must have.
+    pub checkpoint: Option<Checkpoint>,
     /// The node's database.
     pub kv: Arc<dyn KvStore>,
     /// Its memory, and when a snapshot is fetched.
@@ -113,8 +119,9 @@ pub struct LedgerService {
 /// # Errors
 /// [`LedgerStartError`], each with what to do.
 pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> {
-    let LedgerParts { genesis, kv, settings, identity, store_id, dir, sign_log, control, roster, metrics, disk } =
-        parts;
+    let LedgerParts {
+        genesis, kv, settings, identity, store_id, dir, sign_log, control, roster, metrics, disk, ..
+    } = parts;
     let context = genesis.context();
     let store = LedgerStore::with_records(kv, settings.records_bytes());
     if store.take_back_import()? {
@@ -132,6 +139,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         store.replace_state(&genesis.initial_changes()?, None)?;
     }
     refuse_wiped(&store, identity, store_id)?;
+    parts.checkpoint.map_or(Ok(()), |checkpoint| refuse_other_past(&store, &checkpoint))?;
     let tip = query::tip(&store)?;
     let validators = query::validator_set(&store)?;
     let key = identity.validator();
@@ -139,6 +147,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
     let (submissions, door) = SubmissionQueue::new();
     let handle = LedgerHandle::new(HandleParts {
         genesis,
+        checkpoint: parts.checkpoint,
         store,
         roster: roster.clone(),
         tip: FinalBlockTip { height: tip.height, time: tip.time, block: tip.block },
@@ -181,6 +190,19 @@ fn refuse_wiped(store: &LedgerStore, identity: &NodeIdentity, store_id: Hash) ->
         }
         _ => Ok(()),
     }
+}
+
+/// Compares as much as is kept here: a node that began with a snapshot has no blocks before it.
+fn refuse_other_past(store: &LedgerStore, checkpoint: &Checkpoint) -> Result<(), LedgerStartError> {
+    for height in [checkpoint.height, query::tip(store)?.height] {
+        if let Some(stored) = store.block(height)? {
+            checkpoint.check_header(&stored.block.header)?;
+        }
+    }
+    if let Some(validators) = query::validators_of(store, checkpoint.epoch)? {
+        checkpoint.check_validators(checkpoint.epoch, &validators)?;
+    }
+    Ok(())
 }
 
 /// Opens the sign-log. A validator whose log can't be trusted follows without voting, for the reason given.

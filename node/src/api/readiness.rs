@@ -13,6 +13,7 @@ impl ApiState {
         let mut missing: Vec<String> =
             self.ledger().halted().map(|reason| format!("the chain is halted: {reason}")).into_iter().collect();
         missing.extend(self.ledger().disk().refusal());
+        missing.extend(self.ledger().short_of_checkpoint());
         if let Some(stalled) = self.ledger().stalled() {
             missing.extend(self.unreached());
             missing.push(stalled);

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mesh30k_config::LedgerSettings;
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Phase, Validator, ValidatorSet, Vote};
@@ -33,6 +34,8 @@ pub(crate) const BALANCE: Uftns = Uftns::ftns(1_000);
 
 pub(crate) struct Mesh {
     pub(crate) genesis: Genesis,
+    /// What newcomers know.
+    pub(crate) checkpoint: Option<Checkpoint>,
     pub(crate) nodes: Vec<Foundation>,
     /// Of each node.
     pub(crate) metrics: Vec<Metrics>,
@@ -67,7 +70,7 @@ impl Mesh {
         for (index, identity) in identities.iter().enumerate() {
             metrics.push(Metrics::new().unwrap());
             let (dir, counters) = (dir.path().join(index.to_string()), metrics[index].clone());
-            nodes.push(start(&genesis, identity, index, &dir, after_blocks, counters, in_memory()).await);
+            nodes.push(start((&genesis, None), identity, index, &dir, after_blocks, counters, in_memory()).await);
         }
         for one in &nodes {
             for other in &nodes {
@@ -87,7 +90,7 @@ impl Mesh {
         for node in &mut nodes {
             relay_gossip(node);
         }
-        Self { genesis, nodes, metrics, alice: key(100), dir }
+        Self { genesis, checkpoint: None, nodes, metrics, alice: key(100), dir }
     }
 
     /// Where a node keeps what outlives it.
@@ -146,7 +149,8 @@ impl Mesh {
         let identity = NodeIdentity::load_or_create(&home.join("keys")).unwrap();
         let metrics = Metrics::new().unwrap();
         self.metrics.push(metrics.clone());
-        let mut newcomer = start(&self.genesis, &identity, index, &home, SNAPSHOT_AFTER_BLOCKS, metrics, kv).await;
+        let mut newcomer =
+            start((&self.genesis, self.checkpoint), &identity, index, &home, SNAPSHOT_AFTER_BLOCKS, metrics, kv).await;
         relay_gossip(&mut newcomer);
         self.nodes.push(newcomer);
     }
@@ -217,7 +221,7 @@ fn in_memory() -> Arc<dyn KvStore> {
 }
 
 async fn start(
-    genesis: &Genesis,
+    (genesis, checkpoint): (&Genesis, Option<Checkpoint>),
     identity: &NodeIdentity,
     index: usize,
     dir: &std::path::Path,
@@ -227,6 +231,7 @@ async fn start(
 ) -> Foundation {
     Foundation::start(FoundationParts {
         genesis: genesis.clone(),
+        checkpoint,
         kv,
         ledger: LedgerSettings { block_cache_mib: 2, memtable_mib: 4, snapshot_after_blocks },
         identity,

@@ -1,6 +1,7 @@
 //! Four validators and an observer in one process, on the in-memory network: what makes a ledger of them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod checkpoint;
 mod evidence;
 mod fixture;
 mod fragile;

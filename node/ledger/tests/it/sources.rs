@@ -96,7 +96,7 @@ fn chunks(mesh: &Mesh, outcome: &str) -> usize {
 }
 
 /// Two validators that are further ahead than a newcomer may be to follow block by block.
-async fn ahead(accounts: u32) -> Mesh {
+pub(crate) async fn ahead(accounts: u32) -> Mesh {
     // Few, so that others are asked as well, whoever is connected first.
     let mesh = Mesh::start_with(2, 0, crowd(accounts), MADE_ANEW_AFTER_BLOCKS).await;
     for nonce in 0..SNAPSHOT_AFTER_BLOCKS + 2 {
