@@ -1,7 +1,7 @@
-//! Reading files that people make or fetch.
+//! Reading and writing files that people make or fetch.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -32,6 +32,28 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
 /// What a JSON file of at most so many bytes holds; `what` says what it should be.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: &str) -> Result<T> {
     serde_json::from_str(&read_text(path, bytes_max)?).with_context(|| format!("{} is not {what}", path.display()))
+}
+
+/// Writes the file that `--out` names; one that is there is never overwritten.
+pub(crate) fn create(path: &Path, text: &str) -> Result<()> {
+    match File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            Err(UsageError(format!("{} exists already; name another file with --out", path.display())).into())
+        }
+        written => written.with_context(|| format!("writing {}", path.display())),
+    }
+}
+
+/// Gives a file a new text, whole or not at all.
+pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
+    let beside = path.with_added_extension("part");
+    let write = || {
+        let mut file = File::create(&beside)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(&beside, path)
+    };
+    write().with_context(|| format!("writing {}", path.display()))
 }
 
 #[cfg(test)]

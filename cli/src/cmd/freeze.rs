@@ -1,73 +1,119 @@
 //! `mesh30k freeze` and `mesh30k thaw`.
 
+mod order_file;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
-use mesh30k_ledger::types::Scope;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{Scope, TimeMs};
 
+use crate::exit::RefusedError;
 use crate::output::{json, line, or_dash};
 use crate::session::Session;
 
 /// How long to wait for the order to be recorded; it takes effect earlier, when received.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
+const MINUTE_MS: u64 = 60_000;
 
 /// Pause everything in a scope, at once.
 #[derive(Args)]
-#[command(after_help = "Example: mesh30k freeze --scope sector:1 --reason \"drill\" --minutes 10")]
+#[command(after_help = "Examples:\n  mesh30k freeze --scope sector:1 --reason \"drill\" --minutes 10\n  \
+                        mesh30k freeze --reason \"drill\" --key ana --out freeze.json\n  \
+                        mesh30k freeze --sign freeze.json --key ben")]
 pub(crate) struct Freeze {
-    /// What: global, sector:N, cluster:N-M or agent:N.
-    #[arg(long, default_value = "global")]
-    scope: Scope,
-    /// Why; it is recorded for good.
-    #[arg(long)]
-    reason: String,
-    /// It ends by itself after so long, 1 to 4320.
-    #[arg(long, default_value_t = 1_440, value_parser = clap::value_parser!(u64).range(1..=4_320))]
+    #[command(flatten)]
+    order: Order,
+    /// It ends by itself so long after the first signature, 1 to 4320.
+    #[arg(long, default_value_t = 1_440, value_parser = clap::value_parser!(u64).range(1..=4_320), conflicts_with = "sign")]
     minutes: u64,
-    /// The operator key that signs.
-    #[arg(long, default_value = "operator")]
-    key: String,
 }
 
 /// End a freeze before its time.
 #[derive(Args)]
-#[command(after_help = "Example: mesh30k thaw --scope sector:1 --reason \"drill over\"")]
+#[command(after_help = "Examples:\n  mesh30k thaw --scope sector:1 --reason \"drill over\"\n  \
+                        mesh30k thaw --reason \"drill over\" --key ana --out thaw.json\n  \
+                        mesh30k thaw --sign thaw.json --key ben")]
 pub(crate) struct Thaw {
+    #[command(flatten)]
+    order: Order,
+}
+
+#[derive(Args)]
+struct Order {
     /// What: global, sector:N, cluster:N-M or agent:N.
     #[arg(long, default_value = "global")]
     scope: Scope,
     /// Why; it is recorded for good.
-    #[arg(long)]
-    reason: String,
+    #[arg(long, required_unless_present = "sign")]
+    reason: Option<String>,
     /// The operator key that signs.
     #[arg(long, default_value = "operator")]
     key: String,
+    /// Where one signature is not enough: the file to pass on to the next operator.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// How long the others have to sign that file, 1 to 720.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=720), requires = "out")]
+    valid_minutes: u64,
+    /// Sign a file that was passed on to you; the last signature needed submits it.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["scope", "reason", "out"])]
+    sign: Option<PathBuf>,
 }
 
 impl Freeze {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let wallet = session.wallet(&self.key)?;
-        let until = wallet.now().plus_ms(self.minutes.saturating_mul(60_000));
-        let operation = Operation::Freeze(FreezeOperation { scope: self.scope, reason: self.reason, until });
-        order(session, &wallet, operation, &format!("{} frozen until {until}", self.scope))
+        self.order.run(session, "freeze", |scope, reason, now| {
+            Operation::Freeze(FreezeOperation { scope, reason, until: now.plus_ms(self.minutes * MINUTE_MS) })
+        })
     }
 }
 
 impl Thaw {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let operation = Operation::Thaw(ThawOperation { scope: self.scope, reason: self.reason });
-        order(session, &session.wallet(&self.key)?, operation, &format!("{} thawed", self.scope))
+        self.order.run(session, "thaw", |scope, reason, _| Operation::Thaw(ThawOperation { scope, reason }))
     }
 }
 
-fn order(session: &Session, wallet: &Wallet, operation: Operation, done: &str) -> Result<()> {
-    let row = wallet.execute(operation, RECORD_TIMEOUT)?;
+impl Order {
+    fn run(
+        self,
+        session: &Session,
+        command: &str,
+        make: impl FnOnce(Scope, String, TimeMs) -> Operation,
+    ) -> Result<()> {
+        if let Some(path) = &self.sign {
+            return order_file::countersign(session, &self.key, path, command);
+        }
+        let wallet = session.wallet(&self.key)?;
+        let operation = make(self.scope, self.reason.unwrap_or_default(), wallet.now());
+        if let Some(path) = &self.out {
+            let valid_until = wallet.now().plus_ms(self.valid_minutes * MINUTE_MS);
+            return order_file::begin(session, &wallet, operation, valid_until, path);
+        }
+        // An emergency stop asks no questions first.
+        submit(session, &wallet, &wallet.sign(wallet.row()?.next_nonce, operation)).map_err(|error| {
+            match wallet.client().genesis().map(|genesis| genesis.operators.threshold) {
+                Ok(needed @ 2..) => {
+                    RefusedError(format!("{needed} operators must sign; add --out {command}.json and pass that on"))
+                        .into()
+                }
+                _ => error,
+            }
+        })
+    }
+}
+
+fn submit(session: &Session, wallet: &Wallet, order: &SignedTransaction) -> Result<()> {
+    wallet.submit(order)?;
+    let row = wallet.wait_final(order.id(), RECORD_TIMEOUT)?;
     if session.wants_json() {
         return json(&row);
     }
-    line(format!("{done}; recorded in block {} as {}", or_dash(row.height), row.id));
+    line(format!("{}; recorded in block {} as {}", row.outcome.unwrap_or_default(), or_dash(row.height), row.id));
     Ok(())
 }
