@@ -50,6 +50,9 @@ enum Command {
     /// A whole mesh of real node processes on this machine.
     #[command(subcommand)]
     Testnet(cmd::testnet::Testnet),
+    /// Found a public network, and keep its file fresh.
+    #[command(subcommand)]
+    Network(cmd::network::Network),
     /// Look at the mesh.
     #[command(subcommand)]
     Mesh(cmd::mesh::Mesh),
@@ -107,6 +110,7 @@ fn main() -> std::process::ExitCode {
         Command::Node(command) => command.run(&session),
         Command::Key(command) => command.run(&session),
         Command::Testnet(command) => command.run(&session),
+        Command::Network(command) => command.run(&session),
         Command::Mesh(command) => command.run(&session),
         Command::Event(command) => command.run(&session),
         Command::Ledger(command) => command.run(&session),

@@ -9,6 +9,7 @@ pub(crate) mod key;
 pub(crate) mod ledger;
 pub(crate) mod market;
 pub(crate) mod mesh;
+pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod prove;
 pub(crate) mod quota;

@@ -1,0 +1,177 @@
+//! What a person hands in to be part of a network: public keys and addresses, nothing secret.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::num::NonZeroU16;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand};
+use mesh30k_config::BootstrapNode;
+use mesh30k_config::datadir::{self, DataDir};
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_keys::keystore::KeyName;
+use mesh30k_ledger::features::topology::{MAX_ADDRESSES, NodeRegistration};
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::{Hash, Region};
+use mesh30k_runtime::roster::peer_of;
+use serde::{Deserialize, Serialize};
+
+use crate::files::{create, read_json};
+use crate::output::{json, line};
+use crate::session::Session;
+
+/// Largest introduction.
+const BYTES_MAX: u64 = 16 << 10;
+
+/// One person in one role.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Introduction {
+    /// The same in all files of one person.
+    pub(super) name: String,
+    #[serde(flatten)]
+    pub(super) role: Role,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Role {
+    Operator { key: PublicKey },
+    Validator { account_key: PublicKey, validator_key: PublicKey, node: NodeRegistration },
+    Bootstrap { transport_key: PublicKey, addresses: Vec<String> },
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Introduce {
+    /// As one of those who sign the network file, freeze and thaw.
+    #[command(after_help = "Example: mesh30k network introduce operator ana --key ana")]
+    Operator {
+        #[command(flatten)]
+        person: Person,
+        /// Your key, made by `key new`.
+        #[arg(long, default_value = "operator")]
+        key: String,
+    },
+    /// With a node that certifies blocks; run this on its machine.
+    #[command(
+        after_help = "Example: mesh30k network introduce validator dan --dir node --address /ip4/192.0.2.4/tcp/7430 --region KE"
+    )]
+    Validator {
+        #[command(flatten)]
+        person: Person,
+        #[command(flatten)]
+        machine: Machine,
+        /// Where the machine stands: two letters of ISO 3166.
+        #[arg(long)]
+        region: Region,
+    },
+    /// With a node that newcomers meet first; run this on its machine.
+    #[command(
+        after_help = "Example: mesh30k network introduce bootstrap hal --dir node --address /dns4/example.org/tcp/7430"
+    )]
+    Bootstrap {
+        #[command(flatten)]
+        person: Person,
+        #[command(flatten)]
+        machine: Machine,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Person {
+    /// What the others call you; the same in all your files.
+    name: KeyName,
+    /// Where the file is written; NAME.json when not given.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+#[derive(Args)]
+pub(crate) struct Machine {
+    /// The node's folder; it is made with its keys if it is not there.
+    #[arg(long, value_name = "DIR")]
+    dir: PathBuf,
+    /// Where others dial it; may be repeated.
+    #[arg(long = "address", value_name = "MULTIADDR", required = true, value_parser = address)]
+    addresses: Vec<String>,
+}
+
+impl Introduce {
+    pub(super) fn run(self, session: &Session) -> Result<()> {
+        let (person, role) = match self {
+            Self::Operator { person, key } => (person, Role::Operator { key: session.public(&key)? }),
+            Self::Validator { person, machine, region } => (person, machine.validator(region)?),
+            Self::Bootstrap { person, machine } => (person, machine.bootstrap()?),
+        };
+        let introduction = Introduction { name: person.name.to_string(), role };
+        introduction.bootstrap_node()?;
+        let out = person.out.unwrap_or_else(|| format!("{}.json", person.name).into());
+        create(&out, &format!("{:#}\n", serde_json::to_value(&introduction)?))?;
+        if session.wants_json() {
+            return json(&introduction);
+        }
+        line(format!("Hand in {}; it holds nothing secret.", out.display()));
+        Ok(())
+    }
+}
+
+impl Machine {
+    fn validator(self, region: Region) -> Result<Role> {
+        let data = DataDir::open(&self.dir)?;
+        let identity = NodeIdentity::load_or_create(&data.keys())?;
+        let node = NodeRegistration {
+            transport_key: identity.transport_key().public().0.to_vec(),
+            host_key: identity.host_keys().newest().host().public(),
+            store_id: Hash(data.store_id()),
+            addresses: self.addresses,
+            region,
+        };
+        let (account_key, validator_key) = (identity.account().public(), identity.validator().public());
+        Ok(Role::Validator { account_key, validator_key, node })
+    }
+
+    fn bootstrap(self) -> Result<Role> {
+        let keys = datadir::keys_of(&self.dir);
+        // A folder that is there is not taken: its node may be running.
+        if !keys.is_dir() {
+            DataDir::open(&self.dir)?;
+        }
+        let transport_key = NodeIdentity::load_or_create(&keys)?.transport_key().public();
+        Ok(Role::Bootstrap { transport_key, addresses: self.addresses })
+    }
+}
+
+impl Introduction {
+    pub(super) fn read(path: &Path) -> Result<Self> {
+        let read: Self = read_json(path, BYTES_MAX, "made by `mesh30k network introduce`")?;
+        read.name.parse::<KeyName>().with_context(|| format!("{} names nobody", path.display()))?;
+        Ok(read)
+    }
+
+    /// How newcomers dial its node, if it has one. An address that can't be parsed would keep every node from starting.
+    pub(super) fn bootstrap_node(&self) -> Result<Option<BootstrapNode>> {
+        let (key, addresses) = match &self.role {
+            Role::Operator { .. } => return Ok(None),
+            Role::Validator { node, .. } => (node.transport_key.as_slice(), &node.addresses),
+            Role::Bootstrap { transport_key, addresses } => (transport_key.0.as_slice(), addresses),
+        };
+        let found = addresses.len();
+        ensure!((1..=MAX_ADDRESSES).contains(&found), "a node has 1 to {MAX_ADDRESSES} addresses, not {found}");
+        let peer = peer_of(key).context("its transport key is no Ed25519 key")?;
+        let addresses = addresses.iter().map(|text| Ok(format!("{}/p2p/{peer}", address(text)?)));
+        Ok(Some(BootstrapNode { name: self.name.clone(), addresses: addresses.collect::<Result<_>>()? }))
+    }
+}
+
+fn address(text: &str) -> Result<String> {
+    let is_host = |kind: &str, host: &str| match kind {
+        "ip4" => host.parse::<Ipv4Addr>().is_ok_and(|ip| !ip.is_unspecified()),
+        "ip6" => host.parse::<Ipv6Addr>().is_ok_and(|ip| !ip.is_unspecified()),
+        "dns" | "dns4" | "dns6" => !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic()),
+        _ => false,
+    };
+    let parts: Vec<&str> = text.split('/').collect();
+    let is_address =
+        matches!(parts[..], ["", kind, host, "tcp", port] if is_host(kind, host) && port.parse::<NonZeroU16>().is_ok());
+    ensure!(is_address, "others can't dial {text}; write /ip4/192.0.2.1/tcp/7430, or /ip6/.. or /dns4/.. likewise");
+    Ok(text.to_owned())
+}

@@ -1,0 +1,94 @@
+//! What each founder could do alone. Pure, and read from the genesis itself, which may have been edited by hand.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_config::NetworkDescription;
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::types::AccountId;
+
+use crate::output::percent;
+
+/// The fewest of which one may lie or fail.
+const VALIDATORS_MIN: usize = 4;
+const OPERATORS_MIN: usize = 3;
+/// Holds whatever no founder's name stands by.
+const UNNAMED: &str = "somebody unnamed";
+
+/// What is in one person's hand.
+#[derive(Debug, Default)]
+pub(super) struct Power {
+    pub(super) operator_keys: usize,
+    pub(super) seats: usize,
+    pub(super) votes_ppm: u64,
+}
+
+/// Why a network is not fit for the public.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum PowerError {
+    #[error("a public network needs {min} {what}, this has {found}; `mesh30k network add` takes more")]
+    TooFew { what: &'static str, found: usize, min: usize },
+    #[error("{0} alone could freeze the network; begin anew with a higher --threshold")]
+    Freezes(String),
+    #[error("without {0} the other operators could not thaw the network; add an operator")]
+    Blocks(String),
+    #[error("{0} alone could stop the chain; add validators of other people")]
+    Stops(String),
+    #[error(
+        "{name} alone could pass a vote, with {} of all votes at a quorum of {}; add founders, or begin anew with a higher quorum_ppm",
+        percent(*votes_ppm), percent(*quorum_ppm)
+    )]
+    Passes { name: String, votes_ppm: u64, quorum_ppm: u64 },
+}
+
+/// By name; the files of one name count together.
+pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> {
+    let genesis = &network.genesis;
+    let owners: BTreeMap<AccountId, &str> =
+        network.founders.iter().map(|(key, name)| (KeyPolicy::single(*key).account(), name.as_str())).collect();
+    let owner = |account: AccountId| owners.get(&account).copied().unwrap_or(UNNAMED);
+    let mut powers = BTreeMap::<&str, Power>::new();
+    for key in &genesis.operators.keys {
+        powers.entry(owner(KeyPolicy::single(*key).account())).or_default().operator_keys += 1;
+    }
+    for seat in &genesis.validators.0 {
+        powers.entry(owner(seat.account)).or_default().seats += 1;
+    }
+    let total: u128 = genesis.accounts.iter().map(|account| u128::from(account.balance.0)).sum();
+    for account in &genesis.accounts {
+        let share_ppm = (u128::from(account.balance.0) * 1_000_000).div_ceil(total.max(1));
+        powers.entry(owner(account.policy.account())).or_default().votes_ppm += share_ppm as u64;
+    }
+    powers
+}
+
+/// That nothing depends on one person.
+pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
+    let genesis = &network.genesis;
+    let (operators, validators) = (genesis.operators.keys.len(), genesis.validators.len());
+    let (threshold, quorum_ppm) =
+        (usize::from(genesis.operators.threshold), genesis.parameters.get(Parameter::QuorumPpm));
+    let hosts: BTreeSet<_> = network.bootstrap.iter().map(|node| &node.name).collect();
+    at_least("operators", operators, OPERATORS_MIN.max(threshold + 1))?;
+    at_least("validators", validators, VALIDATORS_MIN)?;
+    at_least("people with bootstrap nodes", hosts.len(), 2)?;
+    by_founder(network).into_iter().try_for_each(|(name, Power { operator_keys, seats, votes_ppm })| {
+        let name = name.to_owned();
+        if operator_keys >= threshold {
+            Err(PowerError::Freezes(name))
+        } else if operators - operator_keys < threshold {
+            Err(PowerError::Blocks(name))
+        } else if validators - seats < genesis.validators.quorum() {
+            Err(PowerError::Stops(name))
+        } else if votes_ppm >= quorum_ppm.min(500_000) {
+            // With the quorum one wins while the others sleep, with half of all votes whatever they say.
+            Err(PowerError::Passes { name, votes_ppm, quorum_ppm })
+        } else {
+            Ok(())
+        }
+    })
+}
+
+const fn at_least(what: &'static str, found: usize, min: usize) -> Result<(), PowerError> {
+    if found < min { Err(PowerError::TooFew { what, found, min }) } else { Ok(()) }
+}

@@ -1,0 +1,86 @@
+//! A network file for people to read.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use anyhow::Result;
+use mesh30k_config::NetworkFile;
+use serde_json::json;
+
+use super::power;
+use crate::output::{json, line, or_dash, percent, table};
+use crate::session::Session;
+use crate::units::ftns;
+
+/// Where a file stands after a step, and what comes next.
+pub(super) fn progress(session: &Session, file: &NetworkFile, path: &Path) -> Result<()> {
+    if session.wants_json() {
+        return as_json(file);
+    }
+    heading(file);
+    let path = path.display();
+    let next = match power::check(file.description()) {
+        Err(lack) => format!("Not complete: {lack}."),
+        Ok(()) if file.verify_signatures().is_ok() => format!("{path} is ready to be published."),
+        Ok(()) => format!("Pass it on to an operator: mesh30k network sign {path} --key NAME"),
+    };
+    line("");
+    mesh30k_terminal::wrap(&next, "", 80).iter().for_each(line);
+    Ok(())
+}
+
+/// What an operator reads before signing.
+pub(super) fn whole(session: &Session, file: &NetworkFile) -> Result<()> {
+    if session.wants_json() {
+        return as_json(file);
+    }
+    let (network, genesis) = (file.description(), file.genesis());
+    heading(file);
+    field("protocol", network.protocol);
+    field("starts", network.starts);
+    field("ends", or_dash(network.ends));
+    field("successor", or_dash(network.successor.as_ref()));
+    field("treasury", format!("{} FTNS", ftns(genesis.pools.treasury.0)));
+    network.pages.iter().for_each(|(name, url)| field("page", format!("{name}: {url}")));
+    line("");
+    let founders = power::by_founder(network).into_iter().map(|(name, power)| {
+        vec![name.to_owned(), power.operator_keys.to_string(), power.seats.to_string(), percent(power.votes_ppm)]
+    });
+    table(&["founder", "operator keys", "validators", "votes"], &[1, 2, 3], founders.collect());
+    line("");
+    let dialled = |address: &String| address.split("/p2p/").next().unwrap_or_default().to_owned();
+    let nodes = network.bootstrap.iter();
+    let addresses = nodes.flat_map(|node| node.addresses.iter().map(|one| vec![node.name.clone(), dialled(one)]));
+    table(&["bootstrap", "address"], &[], addresses.collect());
+    line("");
+    let parameters = genesis.parameters.0.iter().map(|(name, value)| vec![name.to_string(), value.to_string()]);
+    table(&["parameter", "value"], &[1], parameters.collect());
+    Ok(())
+}
+
+fn heading(file: &NetworkFile) {
+    let (network, genesis, signers) = (file.description(), file.genesis(), signers(file));
+    line(format!("{}, edition {}", genesis.chain, network.edition));
+    field("fingerprint", file.fingerprint());
+    field("founders", format!("{} operators, {} validators", genesis.operators.keys.len(), genesis.validators.len()));
+    field("checkpoint", or_dash(network.checkpoint.map(|at| format!("block {} ({})", at.height, at.block.short()))));
+    field("expires", or_dash(network.expires));
+    let names = if signers.is_empty() { "nobody".to_owned() } else { signers.join(", ") };
+    field("signed by", format!("{names} ({} needed)", genesis.operators.threshold));
+}
+
+fn field(name: &str, value: impl Display) {
+    line(format!("  {name:<12} {value}"));
+}
+
+fn signers(file: &NetworkFile) -> Vec<String> {
+    let founders = &file.description().founders;
+    let mut names: Vec<String> =
+        file.signers().iter().map(|key| founders.get(key).cloned().unwrap_or_else(|| key.to_string())).collect();
+    names.sort();
+    names
+}
+
+fn as_json(file: &NetworkFile) -> Result<()> {
+    json(&json!({"fingerprint": file.fingerprint(), "signed_by": signers(file), "network": file.description()}))
+}

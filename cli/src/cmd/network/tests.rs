@@ -1,0 +1,149 @@
+//! Who may found a network together, and which of its files are believed.
+
+use mesh30k_ledger::features::topology::NodeRegistration;
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::types::{Hash, Uftns};
+use serde_json::{Value, json};
+
+use super::introduction::Role;
+use super::power::PowerError;
+use super::*;
+
+const START: TimeMs = TimeMs(1_800_000_000_000);
+
+fn key(seed: u8) -> SecretKey {
+    SecretKey::from_seed([seed; 32])
+}
+
+fn validator(name: char, seed: u8) -> Introduction {
+    let (account_key, validator_key) = (key(seed).public(), key(seed + 100).public());
+    let node = NodeRegistration {
+        transport_key: account_key.0.to_vec(),
+        host_key: account_key,
+        store_id: Hash([seed; 32]),
+        addresses: vec![format!("/ip4/192.0.2.{seed}/tcp/7430")],
+        region: "KE".parse().unwrap(),
+    };
+    Introduction { name: name.into(), role: Role::Validator { account_key, validator_key, node } }
+}
+
+/// A letter a file; operators have the keys from 1 on, validators from 20.
+fn founded(threshold: u8, operators: &str, validators: &str) -> NetworkDescription {
+    let mut network = founding::begin("test".parse().unwrap(), START, threshold, &[]).unwrap();
+    for (name, seed) in operators.chars().zip(1..) {
+        let operator = Introduction { name: name.into(), role: Role::Operator { key: key(seed).public() } };
+        founding::add(&mut network, &operator).unwrap();
+    }
+    for (name, seed) in validators.chars().zip(20..) {
+        founding::add(&mut network, &validator(name, seed)).unwrap();
+    }
+    network
+}
+
+fn seven() -> NetworkDescription {
+    founded(2, "abc", "defg")
+}
+
+fn signed(network: NetworkDescription, by: &[u8]) -> NetworkFile {
+    let mut file = NetworkFile::new(network).unwrap();
+    by.iter().for_each(|seed| file.sign(&key(*seed)).unwrap());
+    NetworkFile::parse(&file.to_json()).unwrap()
+}
+
+fn changed(file: &NetworkFile, change: impl FnOnce(&mut Value)) -> Result<NetworkFile, NetworkFileError> {
+    let mut value = serde_json::from_str(&file.to_json()).unwrap();
+    change(&mut value);
+    NetworkFile::parse(&value.to_string())
+}
+
+#[test]
+fn a_genesis_that_depends_on_one_person_is_refused() {
+    check_genesis(&signed(seven(), &[])).unwrap();
+    let verdict = |threshold, operators, validators| power::check(&founded(threshold, operators, validators));
+    assert_eq!(verdict(2, "abc", "abcd"), Ok(()));
+    assert_eq!(verdict(2, "ab", "defg"), Err(PowerError::TooFew { what: "operators", found: 2, min: 3 }));
+    assert_eq!(verdict(2, "abc", "def"), Err(PowerError::TooFew { what: "validators", found: 3, min: 4 }));
+    assert_eq!(verdict(1, "abc", "defg"), Err(PowerError::Freezes("a".into())));
+    assert_eq!(verdict(2, "abb", "defg"), Err(PowerError::Freezes("b".into())));
+    assert_eq!(verdict(3, "abcc", "defg"), Err(PowerError::Blocks("c".into())));
+    assert_eq!(verdict(2, "abc", "deff"), Err(PowerError::Stops("f".into())));
+    let (mut rich, mut sleepy, mut unnamed) = (seven(), seven(), seven());
+    rich.genesis.accounts[1].balance = Uftns::ftns(400_000);
+    assert!(matches!(power::check(&rich), Err(PowerError::Passes { name, .. }) if name == "b"));
+    sleepy.genesis.parameters.0.insert(Parameter::QuorumPpm, 140_000);
+    assert!(matches!(power::check(&sleepy), Err(PowerError::Passes { .. })));
+    unnamed.founders.clear();
+    assert!(matches!(power::check(&unnamed), Err(PowerError::Freezes(_))));
+}
+
+#[test]
+fn an_introduction_is_taken_once_and_found_again_unless_it_was_changed() {
+    let refusal = |mut network, one| founding::add(&mut network, &one).unwrap_err().to_string();
+    assert!(refusal(seven(), validator('d', 20)).contains("already"));
+    assert!(refusal(seven(), validator('h', 20)).contains("handed in before"));
+    assert!(refusal(NetworkDescription { edition: 2, ..seven() }, validator('h', 30)).contains("gov seat"));
+    let role = Role::Bootstrap { transport_key: key(30).public(), addresses: vec!["/ip4/0.0.0.0/tcp/7430".into()] };
+    assert!(refusal(seven(), Introduction { name: "h".into(), role }).contains("can't dial"));
+    let mut network = seven();
+    assert!(founding::has(&network, &validator('d', 20)).unwrap());
+    network.genesis.validators.0[0].key = key(99).public();
+    assert!(!founding::has(&network, &validator('d', 20)).unwrap());
+}
+
+#[test]
+fn a_file_needs_two_operators_and_stays_as_they_signed_it() {
+    let (mut one, two) = (signed(seven(), &[1, 1]), signed(seven(), &[3, 1]));
+    two.verify(START).unwrap();
+    assert!(matches!(one.verify(START), Err(NetworkFileError::TooFewSignatures { found: 1, threshold: 2 })));
+    assert!(matches!(one.sign(&key(20)), Err(NetworkFileError::NoOperator(_))));
+    let forgeries: [fn(&mut Value); 3] = [
+        |file| file["signatures"][1] = file["signatures"][0].clone(),
+        |file| file["network"]["bootstrap"] = json!([]),
+        |file| file["network"]["motto"] = json!("later"),
+    ];
+    for forge in forgeries {
+        assert!(matches!(changed(&two, forge).unwrap().verify(START), Err(NetworkFileError::Forged)));
+    }
+    let other = changed(&two, |file| file["network"]["genesis"]["time"] = json!(1));
+    assert!(matches!(other, Err(NetworkFileError::GenesisHash { .. })));
+}
+
+#[test]
+fn later_keys_and_files_of_windows_are_read_and_later_formats_are_named() {
+    let mut later = changed(&signed(seven(), &[]), |file| file["network"]["motto"] = json!("later")).unwrap();
+    [1, 2].into_iter().for_each(|seed| later.sign(&key(seed)).unwrap());
+    let text = format!("\u{feff}{}", later.to_json().replace('\n', "\r\n"));
+    assert!(text.contains("motto"));
+    NetworkFile::parse(&text).unwrap().verify(START).unwrap();
+    assert!(matches!(NetworkFile::parse(r#"{"format": 2}"#), Err(NetworkFileError::Format { found: 2, .. })));
+    for text in ["", "[]", "<html>", r#"{"format": 1}"#] {
+        assert!(matches!(NetworkFile::parse(text), Err(NetworkFileError::Syntax(_))), "{text}");
+    }
+    assert!(changed(&later, |file| file["network"]["genesis"]["chain"] = json!("../a")).is_err());
+}
+
+#[test]
+fn a_file_has_its_time() {
+    let (expires, ends, successor) = (Some(START.plus_ms(10)), Some(START.plus_ms(20)), Some("next.json".into()));
+    let file = signed(NetworkDescription { expires, ends, successor, ..seven() }, &[1, 2]);
+    assert!(matches!(file.verify(TimeMs(START.0 - 7_200_000)), Err(NetworkFileError::NotStarted { .. })));
+    file.verify(START.plus_ms(9)).unwrap();
+    assert!(matches!(file.verify(START.plus_ms(10)), Err(NetworkFileError::Expired { .. })));
+    assert!(file.verify(START.plus_ms(20)).unwrap_err().to_string().contains("next.json"));
+    let ahead = signed(NetworkDescription { protocol: 999, ..seven() }, &[1, 2]);
+    assert!(matches!(ahead.verify(START), Err(NetworkFileError::Protocol { needed: 999, .. })));
+}
+
+#[test]
+fn only_a_later_edition_by_the_known_operators_takes_a_files_place() {
+    let (known, next) = (signed(seven(), &[1, 2]), NetworkDescription { edition: 2, ..seven() });
+    let later = signed(next.clone(), &[2, 3]);
+    later.may_succeed(&known).unwrap();
+    known.may_succeed(&known).unwrap();
+    assert_eq!(later.fingerprint(), known.fingerprint());
+    assert!(matches!(known.may_succeed(&later), Err(NetworkFileError::Superseded { found: 1, known: 2 })));
+    assert!(signed(next.clone(), &[3]).may_succeed(&known).is_err());
+    let mut usurped = next;
+    usurped.genesis.operators.keys = vec![key(8).public(), key(9).public()];
+    assert!(matches!(signed(usurped, &[8, 9]).may_succeed(&known), Err(NetworkFileError::Foreign { .. })));
+}
