@@ -20,6 +20,7 @@ use crate::features::emission::{ContributionRecord, EarningsRecord, EmissionReco
 use crate::features::escrow::{ClaimRecord, Escrow};
 use crate::features::freeze::FreezeRecord;
 use crate::features::governance::{OfficeRecord, Proposal, VoteRecord};
+use crate::features::grants::{GrantPeriod, GrantRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
 use crate::features::payments::ScheduleRecord;
 use crate::features::pricing::{CapabilityRecord, VolumeRecord};
@@ -29,6 +30,7 @@ use crate::features::reputation::ReputationRecord;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::hardware::HardwareRecord;
 use crate::features::topology::{AgentRecord, AnchorRecord, ClusterRecord, NodeRecord, SectorRecord, Sponsorship};
+use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::EpochRecord;
 use crate::fees::BaseFee;
 use crate::finality::ValidatorSet;
@@ -262,6 +264,9 @@ forms! {
     ListingRecord::PREFIX => "listing": ListingRecord,
     OrderRecord::PREFIX => "order": OrderRecord,
     b"cS" => "standing_listings": u32,
+    GrantRecord::PREFIX => "grant": GrantRecord,
+    GrantPeriod::KEY => "grant_period": GrantPeriod,
+    ProtocolRecord::KEY => "protocol": ProtocolRecord,
     keyspace::PARAMETERS => "parameters": Parameters,
     keyspace::OPERATORS => "operators": Operators,
     Proposal::PREFIX => "proposal": Proposal,

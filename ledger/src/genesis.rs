@@ -8,6 +8,7 @@ use crate::codec::encode;
 use crate::features::emission::{PeriodRecord, SittingRecord};
 use crate::features::governance::{Office, OfficeRecord, TERM_MS};
 use crate::features::topology::{NodeRecord, NodeRegistration, Service, index};
+use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::EpochRecord;
 use crate::finality::ValidatorSet;
 use crate::key_policy::KeyPolicy;
@@ -187,6 +188,9 @@ impl Genesis {
         put(keyspace::OPERATORS.to_vec(), encode(&self.operators));
         put(keyspace::PARAMETERS.to_vec(), encode(&self.parameters));
         put(keyspace::REGIONS.to_vec(), encode(&self.regions));
+        if let Some(&version) = self.parameters.0.get(&Parameter::ProtocolVersion) {
+            put(ProtocolRecord::KEY.to_vec(), encode(&ProtocolRecord { version, ..ProtocolRecord::default() }));
+        }
         for entry in &self.offices {
             let record = OfficeRecord { since: self.time, until: self.time.plus_ms(TERM_MS) };
             put(OfficeRecord::key(entry.office, &entry.account), encode(&record));

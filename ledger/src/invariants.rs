@@ -6,6 +6,7 @@ use crate::features::content::ContentRecord;
 use crate::features::dividends::DividendRecord;
 use crate::features::escrow::{ClaimRecord, Escrow, EscrowStatus};
 use crate::features::governance::{Proposal, ProposalStatus};
+use crate::features::grants::GrantRecord;
 use crate::features::payments::ScheduleRecord;
 use crate::features::quota::QuotaRecord;
 use crate::features::staking::BondRecord;
@@ -214,6 +215,7 @@ const HOLDERS: &[&[u8]] = &[
     ContentRecord::PREFIX,
     AuctionRecord::PREFIX,
     DividendRecord::PREFIX,
+    GrantRecord::PREFIX,
 ];
 
 /// What one of these records holds.
@@ -243,6 +245,9 @@ fn held(key: &[u8], value: &[u8]) -> Result<Held, StateError> {
     }
     if key.starts_with(AuctionRecord::PREFIX) {
         return Ok(locked(decode_record::<AuctionRecord>(key, value)?.locked()));
+    }
+    if key.starts_with(GrantRecord::PREFIX) {
+        return Ok(locked(decode_record::<GrantRecord>(key, value)?.left.0));
     }
     let escrow: Escrow = decode_record(key, value)?;
     // Nothing stays locked in a closed escrow: counted twice, so that the sum shows it.

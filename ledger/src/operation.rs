@@ -127,6 +127,7 @@ operations! {
     accounts::declare::Attest(_), "attest", 10 => Attested;
     topology::addresses::ChangeAddresses(_), "change addresses", 10 => AddressesChanged;
     escrow::cancel::EscrowCancel(_), "escrow cancel", 10 => EscrowCancelled;
+    upgrades::signal::SignalVersion(_), "signal version", 10 => VersionSignalled;
 }
 
 impl Operation {
@@ -143,7 +144,7 @@ impl Operation {
     /// Whether it passes while everything is frozen: governance and operators only.
     #[must_use]
     pub const fn passes_global_freeze(&self) -> bool {
-        matches!(self, Self::Propose(_) | Self::Vote(_) | Self::Freeze(_) | Self::Thaw(_))
+        matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
     }
 
     /// Whether somebody else may pay for it: a newcomer owns nothing.

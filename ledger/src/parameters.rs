@@ -167,6 +167,14 @@ parameters! {
     NewHostAgents, "new_host_agents", 8, 0..=3_000;
     /// How long a host is away before it leaves the ledger, in ms of block time.
     GoneMs, "gone_ms", 2_592_000_000, 86_400_000..=31_622_400_000;
+    /// What a newcomer that a validator sponsors is granted for its fees, in uFTNS.
+    StarterGrant, "starter_grant_uftns", 10_000, 0..=1_000_000_000;
+    /// What a day of service fills that grant up to, in uFTNS.
+    ServiceGrant, "service_grant_uftns", 100_000, 0..=1_000_000_000;
+    /// The most that the treasury gives for grants in a day of block time, in uFTNS.
+    GrantsPerPeriod, "grants_per_period_uftns", 100_000_000, 0..=1_000_000_000_000;
+    /// The protocol version that is to hold once enough validators run it; in a genesis, the first.
+    ProtocolVersion, "protocol_version", 1, 1..=65_535;
 }
 
 /// Text that names no parameter.

@@ -3,12 +3,14 @@
 mod earnings;
 mod tasks;
 mod trade;
+mod upgrades;
 
-pub use earnings::{OwnPay, SeatPay, WorkPay, own_pay};
+pub use earnings::{OwnPay, SeatPay, WorkPay, grant, own_pay};
 pub use tasks::{needed_reserve, standing};
 pub use trade::{
     Found, auctions, claims_of, contents_of, contributions, emission, open_claims, quota_draws_by_task, savings,
 };
+pub use upgrades::{pending_upgrade, protocol};
 
 use borsh::{BorshDeserialize, BorshSerialize};
 

@@ -187,6 +187,8 @@ pub enum Rejection {
     PaidByLedger(Contribution),
     #[error("nothing reads parameter {0} yet, so a vote on it would change nothing")]
     ParameterUnused(Parameter),
+    #[error("the title holds the control character U+{0:04X}; write it as one line of plain text")]
+    ControlInTitle(u32),
 }
 
 /// What a rejection does to the block and to the account.

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use crate::block::{MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::freeze::FreezeRecord;
+use crate::features::grants;
 use crate::key_policy::KeyPolicy;
 use crate::operation::Operation;
 use crate::operators::Operators;
@@ -171,10 +172,12 @@ fn charge(working: &mut Working<'_>, signed: &SignedTransaction) -> Result<(Uftn
         None => (tx.account, own),
     };
     let fee = fee_of(working, signed);
-    let refused = refuse_fee(fee, tx.fee_limit, balance).err();
+    let funds = with_grant(working, signed, fee, balance)?;
+    let refused = refuse_fee(fee, tx.fee_limit, funds).err();
     // Whoever sets the limit too low or owns too little pays what there is: work was done to find out.
-    let paid = fee.min(tx.fee_limit).min(balance);
-    working.take_fee(&payer, paid)?;
+    let paid = fee.min(tx.fee_limit).min(funds);
+    working.take_fee(&payer, paid.min(balance))?;
+    grants::take_fee(working, &payer, Uftns(paid.0.saturating_sub(balance.0)))?;
     Ok((paid, refused))
 }
 
@@ -186,12 +189,26 @@ fn balance_of(working: &Working<'_>, id: &AccountId) -> Result<Uftns, StateError
     Ok(working.look(id)?.map_or(Uftns::ZERO, |account| account.balance))
 }
 
+/// What there is for a fee: where the balance falls short, also the account's grant. A sponsor's does not count, or it could be sold.
+fn with_grant(
+    working: &Working<'_>,
+    signed: &SignedTransaction,
+    fee: Uftns,
+    balance: Uftns,
+) -> Result<Uftns, StateError> {
+    if fee <= balance || signed.tx.sponsor.is_some() {
+        return Ok(balance);
+    }
+    Ok(Uftns(balance.0.saturating_add(grants::left(working, &signed.tx.account)?.0)))
+}
+
 /// What it costs and what its payer has, where the fee is within its limit and can be paid.
 pub(crate) fn check_fee(working: &Working<'_>, signed: &SignedTransaction) -> Result<(Uftns, Uftns), Stop> {
     let tx = &signed.tx;
     let (fee, balance) = (fee_of(working, signed), balance_of(working, &tx.sponsor.unwrap_or(tx.account))?);
-    refuse_fee(fee, tx.fee_limit, balance)?;
-    Ok((fee, balance))
+    let funds = with_grant(working, signed, fee, balance)?;
+    refuse_fee(fee, tx.fee_limit, funds)?;
+    Ok((fee, funds))
 }
 
 fn refuse_fee(fee: Uftns, limit: Uftns, balance: Uftns) -> Result<(), Rejection> {

@@ -13,6 +13,7 @@ use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::DividendRecord;
 use crate::features::emission::{PeriodRecord, SittingRecord};
 use crate::features::governance::proposals;
+use crate::features::upgrades::{self, NEWEST_VERSION, Outdated};
 use crate::features::validators::{epochs, seats};
 use crate::features::{dividends, emission};
 use crate::finality::Commitment;
@@ -46,7 +47,7 @@ pub struct Execution {
     pub transactions: Vec<TxId>,
 }
 
-/// Why a block is not carried out at all. All but [`BlockError::State`] and [`BlockError::Broken`] are the same on every machine: the
+/// Why a block is not carried out at all. Where that is [the same on every machine](BlockError::is_deterministic), the
 /// entry is a recorded no-op.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
@@ -89,6 +90,8 @@ pub enum BlockError {
     State(#[from] StateError),
     #[error("the block does not keep the books")]
     Broken(#[from] Box<Breach>),
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
 }
 
 impl From<Breach> for BlockError {
@@ -102,10 +105,10 @@ impl From<Breach> for BlockError {
 
 impl BlockError {
     /// Whether every machine refuses the block alike, and it passes without effect. If not, this machine must stop instead of going
-    /// on: state that cannot be read is its own fault, and what does not keep the books is a defect of the program or of its state.
+    /// on: unreadable state and unknown rules are its own fault, and what does not keep the books is a defect of the program or of its state.
     #[must_use]
     pub const fn is_deterministic(&self) -> bool {
-        !matches!(self, Self::State(_) | Self::Broken(_))
+        !matches!(self, Self::State(_) | Self::Broken(_) | Self::Outdated(_))
     }
 }
 
@@ -158,6 +161,7 @@ pub struct Applied {
 /// A block that may not follow, or state that cannot be read.
 pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle) -> Result<Applied, BlockError> {
     let mut working = Working::open(state, block.header.height, block.header.time)?;
+    upgrades::protocol(&working)?.check(NEWEST_VERSION)?;
     let fee_account = check_header(&working, block, oracle)?;
     let mut digester = Digester::new();
     let digests: Vec<Digests> = block.transactions.iter().map(|signed| digester.digests(signed)).collect();
@@ -186,6 +190,7 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     due.extend(hosts.map_err(|stop| stop.into_damage(PeriodRecord::PREFIX))?);
     let dividends = dividends::settle(&mut working);
     due.extend(dividends.map_err(|stop| stop.into_damage(DividendRecord::PREFIX))?);
+    upgrades::turn(&mut working)?;
     seats::turn(&mut working);
     Ok(Applied { changes: finish(working)?, outcomes, due, transactions })
 }

@@ -64,7 +64,7 @@ pub struct Assessment {
     pub next_nonce: u64,
     /// Who pays for it: the account, or its sponsor.
     pub payer: AccountId,
-    /// What the payer has.
+    /// What the payer has for fees: with its grant, where that is needed.
     pub balance: Uftns,
     /// What it costs now.
     pub fee: Uftns,

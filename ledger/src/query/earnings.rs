@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, State, account, earnings, jail, period, sitting, tip};
 use crate::features::emission::{EarningsRecord, PeriodRecord};
+use crate::features::grants::GrantRecord;
+use crate::state::read;
 use crate::types::{AccountId, PERIOD_MS, TimeMs, Uftns, period_of};
 
 /// What an account is paid for what nobody has to attest.
@@ -66,4 +68,13 @@ pub fn own_pay(state: State<'_>, id: &AccountId) -> Answer<OwnPay> {
     let amount = unless_locked(sitting.since, Uftns(each.0.saturating_mul(seats)));
     let seat = (seats > 0).then_some(SeatPay { since: sitting.since, amount });
     Ok(OwnPay { paid: earnings(state, id)?, locked_until, seat, work })
+}
+
+/// What is left of an account's starter grant.
+///
+/// # Errors
+/// State that cannot be read.
+pub fn grant(state: State<'_>, account: &AccountId) -> Answer<Uftns> {
+    let record: Option<GrantRecord> = read(state, &GrantRecord::key(account))?;
+    Ok(record.unwrap_or_default().left)
 }

@@ -263,6 +263,7 @@ fn order_operations() -> Vec<(&'static str, Operation)> {
         ("declare_hardware", Operation::DeclareHardware(DeclareHardware { embodied_g: 43, lifespan_h: 44, slots: 45 })),
         ("change_addresses", Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["here".into()] })),
         ("escrow_cancel", Operation::EscrowCancel(EscrowCancel { escrow: order })),
+        ("signal_version", Operation::SignalVersion(SignalVersion { version: 48 })),
     ]
 }
 

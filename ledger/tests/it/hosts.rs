@@ -40,7 +40,7 @@ fn node(world: &World, n: u64) -> Option<NodeRecord> {
 }
 
 /// A day passes, then each voter says who was away; gives how many nodes left the ledger.
-fn day(world: &mut World, away: &[u64]) -> u64 {
+pub fn day(world: &mut World, away: &[u64]) -> u64 {
     world.run(PERIOD_MS, vec![]);
     say(world, away)
 }

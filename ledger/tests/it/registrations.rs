@@ -9,7 +9,7 @@ use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{AccountId, Uftns};
 
 /// Node `n` registers, and `sponsor` pays.
-fn sponsored(world: &mut World, n: u8, sponsor: u8) -> Outcome {
+pub fn sponsored(world: &mut World, n: u8, sponsor: u8) -> Outcome {
     let mut tx = world.tx(&key(n), register(Some(node_registration(n)), agents(0..2)));
     tx.sponsor = Some(id_of(&key(sponsor)));
     let mut signed = tx.sign(&[&key(n)]);

@@ -31,14 +31,14 @@ fn world() -> World {
 }
 
 /// Node `n` registers and bonds enough for a seat.
-fn candidate(world: &mut World, n: u8) {
+pub fn candidate(world: &mut World, n: u8) {
     let amount = Uftns::ftns(200);
     world.must(&alice(), Operation::Transfer(Transfer { to: id_of(&key(n)), amount, memo: String::new() }));
     world.must(&key(n), register(Some(node_registration(n)), vec![]));
     world.must(&key(n), Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns::ftns(100) }));
 }
 
-fn seat(node: u64, by: Option<&SecretKey>) -> ProposalKind {
+pub fn seat(node: u64, by: Option<&SecretKey>) -> ProposalKind {
     ProposalKind::Seat(SeatChange { node: NodeId(node), key: by.map(SecretKey::public) })
 }
 
@@ -52,7 +52,7 @@ fn voted(world: &mut World, kind: ProposalKind) -> ProposalId {
 }
 
 /// Votes, waits, and stops at the block in which the vote is carried out.
-fn passed(world: &mut World, kind: ProposalKind) -> ProposalStatus {
+pub fn passed(world: &mut World, kind: ProposalKind) -> ProposalStatus {
     let proposal = voted(world, kind);
     world.run(VOTING_MS, vec![]);
     world.run(TIMELOCK_MS, vec![]);

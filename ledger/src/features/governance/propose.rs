@@ -4,6 +4,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Tally};
+use crate::features::upgrades;
 use crate::parameters::Parameter;
 use crate::records::{Due, OpenVote};
 use crate::rejection::{Rejection, within};
@@ -38,6 +39,11 @@ pub struct Proposed {
 impl Propose {
     pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Proposed, Stop> {
         within("title (bytes)", self.title.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
+        if let Some(control) = self.title.chars().find(|letter| letter.is_control())
+            && upgrades::protocol(working)?.version >= upgrades::PLAIN_TITLES
+        {
+            return Err(Rejection::ControlInTitle(control.into()).into());
+        }
         self.kind.check()?;
         self.open(working, call.account)
     }

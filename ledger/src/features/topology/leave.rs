@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::hardware::HardwareRecord;
 use super::{AgentRecord, ClusterRecord, NodeRecord, SectorRecord, index, placement};
+use crate::features::grants;
 use crate::features::pricing::CapabilityRecord;
 use crate::features::pricing::capability::capability_now;
 use crate::features::quota;
@@ -29,6 +30,7 @@ pub(super) fn remove(working: &mut Working<'_>, id: NodeId) -> Result<(), Stop> 
         working.write(SectorRecord::key(sector), &record);
     }
     remove_agents(working, &node.account, agents)?;
+    grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));
     if working.get(&HardwareRecord::key(id))?.is_some() {

@@ -7,6 +7,7 @@ use super::{
     AgentRange, AgentRecord, AgentRegistration, NodeRecord, PROVEN_DAYS, Service, SignedRegistration, placement,
     service, sponsorship,
 };
+use crate::features::grants;
 use crate::features::pricing::CapabilityRecord;
 use crate::features::pricing::capability::capability_now;
 use crate::features::quota;
@@ -151,11 +152,11 @@ fn check_number(working: &Working<'_>, node: &NodeRecord, more: u32) -> Result<(
     Ok(())
 }
 
-/// A node that no validator vouches for costs money, or whoever has some would register any number of them.
+/// A node that no validator vouches for costs money, or whoever has some would register any number of them. The others get a grant.
 fn pay_price(working: &mut Working<'_>, call: &Call<'_>) -> Result<(), Stop> {
     let is_validator = |sponsor: AccountId| working.chain.validators.0.iter().any(|seat| seat.account == sponsor);
     if call.sponsor.is_some_and(is_validator) {
-        return Ok(());
+        return grants::open(working, &call.account);
     }
     let price = Uftns(working.parameter(Parameter::RegistrationPrice));
     working.debit(&call.sponsor.unwrap_or(call.account), price)?;

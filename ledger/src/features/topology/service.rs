@@ -4,6 +4,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
 use super::{NodeRecord, placement, voters};
+use crate::features::grants;
 use crate::parameters::Parameter;
 use crate::types::{NodeId, PERIOD_MS};
 use crate::working::{Stop, Working};
@@ -58,6 +59,7 @@ pub(super) fn note(working: &mut Working<'_>, id: NodeId, period: u64, is_away: 
     }
     if !is_away {
         node.service.days = node.service.days.saturating_add(1).min(PROVEN_DAYS);
+        grants::refill(working, &node.account)?;
         came_back(working, &mut node, period)?;
         working.write(NodeRecord::key(id), &node);
         return Ok(Noted::Stays);

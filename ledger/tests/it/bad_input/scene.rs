@@ -330,6 +330,7 @@ fn market(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (key(1), Operation::ClaimPart(ClaimPart { escrow: scene.task, receipt: receipt(world, report(0)) })),
         (alice(), Operation::DisputeClaim(DisputeClaim { escrow: scene.claimed, part: 0 })),
         (alice(), Operation::EscrowCancel(EscrowCancel { escrow: scene.task })),
+        (key(3), Operation::SignalVersion(SignalVersion { version: 2 })),
         (judge, Operation::RuleClaim(RuleClaim { escrow: scene.disputed, part: 0, pay: true })),
         (alice(), Operation::OpenAuction(auction(world, HOUR_MS))),
         (bob(), Operation::SealBid(SealBid { auction: scene.auction, sealed })),

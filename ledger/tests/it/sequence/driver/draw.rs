@@ -79,6 +79,7 @@ impl Client {
                 246..249 => self.collect(rng),
                 249..250 => Some(if rng.random() { self.declare_hardware(rng) } else { self.move_node(rng) }),
                 250..251 => self.cancel(rng),
+                255..256 => Some(self.signal_version(rng)),
                 256..262 => self.declare_or_attest(rng),
                 262..276 => self.serve(rng),
                 _ => self.review_offer(rng),

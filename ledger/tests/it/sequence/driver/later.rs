@@ -10,7 +10,8 @@ use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
     Attest, AttestContribution, AttestSaving, Bond, ChangeAddresses, ClaimContribution, ClaimSaving, Declare,
-    DeclareHardware, Operation, ReportIntensity, RetireCredits, Schedule, TransferCredits, Unbond, Unschedule,
+    DeclareHardware, Operation, ReportIntensity, RetireCredits, Schedule, SignalVersion, TransferCredits, Unbond,
+    Unschedule,
 };
 use mesh30k_ledger::types::{AccountId, Hash};
 use rand::Rng;
@@ -101,6 +102,11 @@ impl Client {
     pub fn declare_hardware(&self, rng: &mut ChaCha8Rng) -> Draft {
         let op = DeclareHardware { embodied_g: rng.random_range(0..2_000_000), lifespan_h: 35_000, slots: 4 };
         Draft { from: key(rng.random_range(1..=4)), op: Operation::DeclareHardware(op) }
+    }
+
+    pub fn signal_version(&self, rng: &mut ChaCha8Rng) -> Draft {
+        let from = if rng.random_ratio(1, 10) { self.anybody(rng) } else { key(rng.random_range(1..=4)) };
+        Draft { from, op: Operation::SignalVersion(SignalVersion { version: rng.random_range(0..4) }) }
     }
 
     pub fn declare_or_attest(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {

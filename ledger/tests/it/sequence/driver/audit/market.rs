@@ -74,6 +74,7 @@ impl Auditor {
             | Operation::ChangeAddresses(_)
             | Operation::RotateKey(_)
             | Operation::Anchor(_)
+            | Operation::SignalVersion(_)
             | Operation::SignalEmergency(_) => {}
             Operation::DeclarePurpose(op) => self.declared(tx.account, op.escrow, op.purpose),
             Operation::ReclassifyPurpose(op) => self.reclassified(tx.account, op.escrow, op.purpose),

@@ -29,6 +29,7 @@ pub(super) fn weight(op: &Operation) -> i128 {
         | Operation::ChangeAddresses(_)
         | Operation::Declare(_)
         | Operation::Attest(_)
+        | Operation::SignalVersion(_)
         | Operation::ClaimContribution(_)
         | Operation::DeclarePurpose(_)
         | Operation::ReclassifyPurpose(_)

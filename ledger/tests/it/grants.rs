@@ -1,0 +1,139 @@
+//! A starter grant pays a newcomer's fees and nothing else. `World::run` adds up all money after each block.
+
+use crate::common::{World, agents, alice, genesis, id_of, key, node_registration, register};
+use crate::hosts::day;
+use crate::registrations::sponsored;
+use mesh30k_ledger::execute::{Zip215, assess, select};
+use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
+use mesh30k_ledger::features::staking::StakeRole;
+use mesh30k_ledger::operation::{Bond, DeclareHardware, Operation, Propose, Transfer, Vote};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::types::{PERIOD_MS, ProposalId, Uftns};
+
+const STARTER: u64 = 50;
+const SERVED: u64 = 80;
+const CAP: u64 = 120;
+const TREASURY: u64 = 1_000;
+/// Something that costs nothing but its fee,
+const DECLARE: Operation = Operation::DeclareHardware(DeclareHardware { embodied_g: 9, lifespan_h: 9, slots: 9 });
+/// which is this.
+const FEE: u64 = 20;
+
+/// Node 5 has just come, sponsored by a validator.
+fn world(treasury: u64) -> World {
+    let mut genesis = genesis();
+    genesis.pools.treasury = Uftns(treasury);
+    genesis.parameters.0.extend([
+        (Parameter::StarterGrant, STARTER),
+        (Parameter::ServiceGrant, SERVED),
+        (Parameter::GrantsPerPeriod, CAP),
+        (Parameter::GoneMs, PERIOD_MS),
+    ]);
+    let mut world = World::of(genesis);
+    world.must(&key(1), register(None, agents(10..12)));
+    join(&mut world, 5);
+    world
+}
+
+/// Gives the grant that node `n` gets.
+fn join(world: &mut World, n: u8) -> u64 {
+    assert!(sponsored(world, n, 2).is_executed());
+    grant(world, n)
+}
+
+fn grant(world: &World, n: u8) -> u64 {
+    query::grant(&world.state, &id_of(&key(n))).unwrap().0
+}
+
+fn treasury(world: &World) -> u64 {
+    query::totals(&world.state).unwrap().treasury.0
+}
+
+fn pay(to: u8, amount: u64) -> Operation {
+    Operation::Transfer(Transfer { to: id_of(&key(to)), amount: Uftns(amount), memo: String::new() })
+}
+
+#[test]
+fn it_pays_fees_until_it_is_used_up_and_nobody_earns_by_that() {
+    let mut world = world(TREASURY);
+    assert_eq!((grant(&world, 5), treasury(&world)), (STARTER, TREASURY - STARTER));
+    let before = query::totals(&world.state).unwrap();
+    for left in [STARTER, STARTER - FEE] {
+        let waiting = vec![world.signed(&key(5), DECLARE)];
+        assert_eq!(assess(&world.state, world.now(), &waiting).unwrap().remove(0).unwrap().balance, Uftns(left));
+        assert_eq!(select(&world.state, world.now(), waiting, &Zip215).unwrap().included.len(), 1);
+        assert_eq!(world.must(&key(5), DECLARE).1.fee(), Uftns(FEE));
+    }
+    let after = query::totals(&world.state).unwrap();
+    assert_eq!((after.balances, after.burned.0), (before.balances, before.burned.0 + 2 * FEE));
+    let short = Rejection::FeeUnaffordable { fee: Uftns(FEE), balance: Uftns(STARTER - 2 * FEE) };
+    assert_eq!(assess(&world.state, world.now(), &[world.signed(&key(5), DECLARE)]).unwrap(), [Err(short.clone())]);
+    assert_eq!(world.one(&key(5), DECLARE).rejection(), Some(&short));
+    assert_eq!(grant(&world, 5), 0);
+}
+
+#[test]
+fn it_pays_what_the_balance_lacks() {
+    let mut world = world(TREASURY);
+    world.must(&alice(), pay(5, 2 * FEE - 7));
+    for left in [(FEE - 7, STARTER), (0, STARTER - 7)] {
+        world.must(&key(5), DECLARE);
+        assert_eq!((world.balance(&id_of(&key(5))), grant(&world, 5)), left);
+    }
+}
+
+#[test]
+fn it_is_not_sent_bonded_voted_with_or_spent_on_others() {
+    let mut world = world(TREASURY);
+    let for_another = sponsored(&mut world, 6, 5);
+    assert!(matches!(for_another.rejection(), Some(Rejection::FeeUnaffordable { balance: Uftns(0), .. })));
+    assert_eq!(grant(&world, 5), STARTER);
+    let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::HoldMarginMs, value: 1 }]);
+    world.must(&alice(), Operation::Propose(Propose { title: "a change".into(), kind }));
+    let overdrawn = Rejection::Overdrawn { needed: Uftns(1), balance: Uftns::ZERO };
+    let vote = Operation::Vote(Vote { proposal: ProposalId(1), choice: Choice::Yes });
+    for (op, why) in [
+        (pay(1, 1), overdrawn.clone()),
+        (Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns(1) }), overdrawn),
+        (vote, Rejection::NoVotingPower(id_of(&key(5)))),
+    ] {
+        assert_eq!(world.one(&key(5), op).rejection(), Some(&why));
+    }
+}
+
+#[test]
+fn the_cap_of_a_day_and_the_treasury_bound_grants_and_keep_nobody_out() {
+    let mut world = world(CAP + STARTER + 3);
+    assert_eq!([6, 7, 8].map(|n| join(&mut world, n)), [STARTER, CAP - 2 * STARTER, 0]);
+    world.run(PERIOD_MS, vec![]);
+    assert_eq!([9, 10, 11].map(|n| join(&mut world, n)), [STARTER, 3, 0]);
+}
+
+#[test]
+fn a_day_of_service_fills_it_and_who_leaves_gives_it_back() {
+    let mut world = world(TREASURY);
+    // The day it came on does not count, and what is not used does not pile up.
+    for level in [STARTER, SERVED, SERVED] {
+        day(&mut world, &[]);
+        assert_eq!((grant(&world, 5), treasury(&world)), (level, TREASURY - level));
+    }
+    world.must(&key(5), DECLARE);
+    day(&mut world, &[5]);
+    assert_eq!(grant(&world, 5), SERVED - FEE, "nothing for a day away");
+    assert_eq!(day(&mut world, &[5]), 1);
+    assert_eq!((grant(&world, 5), treasury(&world)), (0, TREASURY - FEE));
+}
+
+#[test]
+fn who_came_to_an_empty_treasury_is_served_later_and_who_paid_its_way_never() {
+    let mut world = world(0);
+    world.must(&alice(), pay(6, 2_000_000));
+    // The price of this registration fills the treasury.
+    world.must(&key(6), register(Some(node_registration(6)), agents(20..22)));
+    assert_eq!((grant(&world, 5), grant(&world, 6)), (0, 0));
+    day(&mut world, &[]);
+    day(&mut world, &[]);
+    assert_eq!((grant(&world, 5), grant(&world, 6)), (SERVED, 0));
+}
