@@ -168,7 +168,7 @@ impl<'a> Progress<'a> {
 mod tests {
     use super::*;
     use mesh30k_api::mesh::{ClusterRow, SectorRow};
-    use mesh30k_api::status::DiskRow;
+    use mesh30k_api::status::{DiskRow, ProtocolRow};
     use mesh30k_ledger::types::{ClusterId, Hash, Height, NodeId, SectorId, TimeMs};
 
     fn status(not_ready: &[&str]) -> Option<Status> {
@@ -186,6 +186,7 @@ mod tests {
             ordered_height: Height(0),
             leader: None,
             halted: None,
+            protocol: ProtocolRow::default(),
             disk: DiskRow::default(),
             pool: 0,
             hosted_agents: 0,

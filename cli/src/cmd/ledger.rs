@@ -212,6 +212,9 @@ fn balance(session: &Session, account: &str) -> Result<()> {
         return json(&row);
     }
     line(format!("{}  {}  (final, block {})", row.account, row.balance_uftns, row.height));
+    if !row.grant_uftns.is_zero() {
+        line(format!("and a starter grant of {}, for fees only", row.grant_uftns));
+    }
     Ok(())
 }
 

@@ -3,8 +3,9 @@
 use mesh30k_api::client::operations::{self, FindOrder};
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::mesh::{AgentRow, HistoryAnswer, MeshTree, StatisticsRow};
-use mesh30k_api::status::{DiskRow, DutyRow, DutyState};
+use mesh30k_api::status::{DiskRow, DutyRow, DutyState, ProtocolRow};
 use mesh30k_core::registry::Extreme;
+use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{AgentClass, AgentId, Region, Scope, SectorId, TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
 
@@ -287,6 +288,7 @@ fn status(session: &Session) -> Result<()> {
         or_dash(status.leader),
         status.pool
     ));
+    show_protocol(&status.protocol);
     let DiskRow { state, free_bytes, total_bytes } = &status.disk;
     line(format!("disk: {state}, {} MiB free of {}", free_bytes >> 20, total_bytes >> 20));
     if let Some(reason) = &status.halted {
@@ -309,6 +311,18 @@ fn status(session: &Session) -> Result<()> {
         line(format!("not ready: {missing}"));
     }
     Ok(())
+}
+
+fn show_protocol(row: &ProtocolRow) {
+    let ProtocolRow { version, since, supported, pending } = row;
+    line(format!("protocol: version {version} since block {since}; this node runs up to {supported}"));
+    if let Some(PendingUpgrade { version, ready, missing, needed }) = pending {
+        let missing = missing.iter().map(|node| format!("node {node}")).reduce(|all, next| format!("{all}, {next}"));
+        let (ready, missing) = (ready.len(), or_dash(missing));
+        line(format!(
+            "upgrade: version {version} is voted; {ready} validators run it, {needed} must; not yet: {missing}"
+        ));
+    }
 }
 
 fn duty_line(row: &DutyRow) -> String {

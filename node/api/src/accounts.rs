@@ -18,6 +18,9 @@ pub struct AccountRow {
     pub account: AccountId,
     /// Spendable balance.
     pub balance_uftns: Uftns,
+    /// What is left of its starter grant, which pays fees only.
+    #[serde(default)]
+    pub grant_uftns: Uftns,
     /// The next nonce it must use.
     pub next_nonce: u64,
     /// Height this was read at.

@@ -1,5 +1,6 @@
 //! `GET /v1/status`: how a node is, and what it does for the ledger by itself.
 
+use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,8 @@ pub struct Status {
     pub leader: Option<NodeId>,
     /// Why the chain stands still, when it does.
     pub halted: Option<String>,
+    #[serde(default)]
+    pub protocol: ProtocolRow,
     /// Room on the disk of the data directory, and whether anything is written.
     pub disk: DiskRow,
     /// Transactions waiting here.
@@ -54,6 +57,19 @@ pub struct Status {
     pub freezes: Vec<FreezeRow>,
     /// Resident memory of the process in KiB, its peak.
     pub peak_rss_kib: u64,
+}
+
+/// Which rules the chain follows, and which the node can.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ProtocolRow {
+    /// The protocol version in force.
+    pub version: u64,
+    /// Its first block.
+    pub since: Height,
+    /// The newest version that the node runs; below `version`, it has stopped following.
+    pub supported: u64,
+    /// What is voted and waits for validators.
+    pub pending: Option<PendingUpgrade>,
 }
 
 /// Room on the disk of a node.

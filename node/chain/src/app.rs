@@ -81,7 +81,7 @@ impl Shared {
         let _turn = self.turn();
         let block = self.core().ordered_block(self.now(), position, entry);
         block.map_or_else(
-            || Ok(Applied::NoOp("the entry is no block".to_owned())),
+            || Ok(Applied::NoOp("the entry is no block that this program knows".to_owned())),
             |block| self.carry_out(Some(position), block),
         )
     }

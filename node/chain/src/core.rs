@@ -10,6 +10,7 @@ use mesh30k_consensus::finality::{
 };
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use mesh30k_ledger::execute::{BlockError, Execution};
+use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::features::validators::ends_epoch;
 use mesh30k_ledger::finality::{Certificate, SignedHeader};
 use mesh30k_ledger::invariants::Breach;
@@ -78,6 +79,9 @@ pub struct Core {
     pub(crate) signatures: Arc<SignatureCache>,
     mistake: Option<Mistake>,
     has_ended: bool,
+    supported_version: u64,
+    /// The last executed block brought a later protocol version than that.
+    is_outdated: bool,
 }
 
 impl Core {
@@ -100,7 +104,15 @@ impl Core {
             signatures,
             mistake: None,
             has_ended: false,
+            supported_version: NEWEST_VERSION,
+            is_outdated: false,
         }
+    }
+
+    /// The same core, which ends with the block that brings a later protocol version than this, as it does with the last of an epoch.
+    #[must_use]
+    pub fn supporting(self, supported_version: u64) -> Self {
+        Self { supported_version, ..self }
     }
 
     /// Plants a mistake; for tests of the checks.
@@ -147,9 +159,11 @@ impl Core {
         self.is_read_only
     }
 
-    /// Raft ordered `entry`: the block it is, to be carried out on [`Self::state`] and then [settled](Self::settle). Nothing if it is none.
+    /// Raft ordered `entry`: the block it is, to be carried out on [`Self::state`] and then [settled](Self::settle). Nothing if it is none, or
+    /// follows rules that this core does not know: a newer program finds it in the log again.
     pub(crate) fn ordered_block(&mut self, now: TimeMs, position: LogPosition, entry: &[u8]) -> Option<Block> {
-        let Ok(block) = mesh30k_ledger::codec::decode::<Block>(entry, MAX_BLOCK_BYTES) else {
+        let block = mesh30k_ledger::codec::decode::<Block>(entry, MAX_BLOCK_BYTES).ok();
+        let Some(block) = block.filter(|_| !self.is_outdated) else {
             self.applied = position;
             self.push(|tracker| tracker.on_noop(now, position.index, None));
             return None;
@@ -166,7 +180,7 @@ impl Core {
         let (height, tip) = self.tracker.executed_tip();
         let next = block.header.height == height.next() && block.header.parent == tip;
         let names = (certificate.height, certificate.block) == (block.header.height, block.id());
-        if !next || !names || !self.has_room() || self.tracker.halted().is_some() {
+        if !next || !names || self.is_outdated || !self.has_room() || self.tracker.halted().is_some() {
             return false;
         }
         self.push(|tracker| tracker.on_certificate(now, from, certificate));
@@ -204,7 +218,11 @@ impl Core {
         let signed = SignedHeader::of(&block);
         let refusal = match executed {
             Ok(execution) => match self.accept(now, position, signed, block, execution) {
-                Ok(()) => return Ok(Applied::Executed(height)),
+                Ok(()) => {
+                    let protocol = query::protocol(&self.overlay).map_err(|error| StorageFailed(error.to_string()))?;
+                    self.is_outdated = protocol.check(self.supported_version).is_err();
+                    return Ok(Applied::Executed(height));
+                }
                 Err(error) => error.to_string(),
             },
             Err(BlockError::State(error)) => return Err(StorageFailed(error.to_string())),
@@ -303,7 +321,7 @@ impl Core {
             if self.mistake == Some(Mistake::TornCommit) { LedgerStore::commit_torn } else { LedgerStore::commit };
         write(self.overlay.base(), &block).map_err(|error| StorageFailed(error.to_string()))?;
         self.overlay.pop_lowest();
-        self.has_ended = ends_epoch(&lowest.changes);
+        self.has_ended = ends_epoch(&lowest.changes) || (self.is_outdated && self.executed.is_empty());
         Ok(Finalized { stored, changes: lowest.changes, transactions })
     }
 
@@ -323,10 +341,10 @@ impl Core {
         )
     }
 
-    /// Whether the last block of the epoch was executed here: this core takes no other block.
+    /// Whether the last block of the epoch, or of the supported protocol versions, was executed here: this core takes no other block.
     #[must_use]
     pub fn is_epoch_over(&self) -> bool {
-        self.has_ended || self.executed.back().is_some_and(|last| ends_epoch(&last.changes))
+        self.has_ended || self.is_outdated || self.executed.back().is_some_and(|last| ends_epoch(&last.changes))
     }
 
     /// Whether that block is final here: what comes after it is a new core's.

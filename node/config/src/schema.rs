@@ -247,6 +247,13 @@ pub(super) const KEYS: &[Key] = &[
         "A node this many blocks behind begins with a certified snapshot, without the history; others are served one a quarter as old.",
     ),
     key(
+        "ledger.protocol_version_max",
+        Kind::Integer(0, 65_535),
+        "0",
+        "",
+        "Plays an older program, which knows no later protocol version than this, to rehearse an upgrade; 0 for all that this one knows.",
+    ),
+    key(
         "harness.enabled",
         Kind::Bool,
         "false",

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use mesh30k_consensus::storage::RocksMemory;
+use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::types::AgentClass;
 use mesh30k_runtime::telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
@@ -173,9 +174,20 @@ pub struct LedgerSettings {
     pub memtable_mib: usize,
     /// Blocks behind others from which on a snapshot is fetched instead.
     pub snapshot_after_blocks: u64,
+    /// Plays a program that knows no later protocol version; 0 for none.
+    pub protocol_version_max: u64,
 }
 
 impl LedgerSettings {
+    /// The newest protocol version that the node runs.
+    #[must_use]
+    pub fn supported_version(&self) -> u64 {
+        match self.protocol_version_max {
+            0 => NEWEST_VERSION,
+            max => max.min(NEWEST_VERSION),
+        }
+    }
+
     /// Records of the state that stay in memory, in bytes: half of what the database caches.
     #[must_use]
     pub const fn records_bytes(&self) -> usize {

@@ -48,7 +48,7 @@ pub(crate) struct ValidatorDriver {
 pub(crate) enum Ended {
     /// The node closes.
     Closed,
-    /// The last block of the epoch is final here.
+    /// The last block of the epoch, or of the protocol versions that this node runs, is final here.
     EpochOver,
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use mesh30k_chain::{Core, Hooks, LedgerApp, RecoveryFollower, Shared, Validator};
 use mesh30k_consensus::finality::{ChainTracker, FinalTip, HaltReport, Observer, Proposer, TrackerConfig};
 use mesh30k_consensus::group::GroupId;
-use mesh30k_consensus::raft::{GroupSet, fixed_voters};
+use mesh30k_consensus::raft::{GroupSet, STEP_DOWN_MAX, fixed_voters};
+use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
@@ -29,6 +30,7 @@ use super::observer::{Feed, ObserverDriver};
 use super::peers::Peers;
 use super::snapshot_sync::SnapshotSync;
 use super::start::{LedgerStartError, open_sign_log};
+use super::upgrade;
 
 /// How long the group of an epoch that is over here goes on, so that members that are a little behind hear of its last block.
 const GROUP_LINGERS: Duration = Duration::from_secs(3);
@@ -62,6 +64,8 @@ struct Epochal {
 enum Part {
     Validator(Box<ValidatorDriver>, Seat),
     Observer(Box<ObserverDriver>),
+    /// None, in this epoch or any later one.
+    Outdated(Outdated),
 }
 
 /// Where a validator votes.
@@ -95,10 +99,18 @@ impl Epochs {
                 Part::Validator(driver, mut seat) => {
                     let ended = driver.run(&mut seat.votes).await;
                     self.votes = Some(seat.votes);
-                    supervise::spawn("old-epoch", linger(seat.groups, seat.group));
+                    match self.ledger.outdated() {
+                        Some(_) => leave(seat.groups, seat.group).await,
+                        None => drop(supervise::spawn("old-epoch", linger(seat.groups, seat.group))),
+                    }
                     ended
                 }
                 Part::Observer(driver) => driver.run(&mut self.feed).await,
+                Part::Outdated(outdated) => {
+                    // Or votes and blocks would pile up there.
+                    drop((self.votes, self.feed));
+                    return upgrade::stay_behind(self.ledger, outdated).await;
+                }
             };
             if ended == Ended::Closed {
                 return;
@@ -117,6 +129,10 @@ impl Epochs {
     async fn begin(&mut self, groups: &ProcessGroups) -> Result<Part, LedgerStartError> {
         let epochal = self.read()?;
         self.peers.follow(epochal.validators.clone());
+        if let Some(outdated) = self.ledger.outdated() {
+            self.ledger.set_validator(None);
+            return Ok(Part::Outdated(outdated));
+        }
         let seat = epochal.validators.0.iter().find(|seat| seat.key == self.key.public()).map(|seat| seat.node);
         let (epoch, validators) = (epochal.epoch, epochal.validators.len());
         match seat {
@@ -162,7 +178,7 @@ impl Epochs {
         }
         let proposer = Proposer::new(TimeMs(clock::wall_ms()));
         let core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.signatures()));
-        let (shared, woken) = shared_in_process(core);
+        let (shared, woken) = shared_in_process(core.supporting(self.ledger.supported_version()));
         let validator = Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok());
         let votes = match self.votes.take() {
             Some(votes) => votes,
@@ -233,6 +249,14 @@ fn shared_in_process(core: Core) -> (Arc<Shared>, Arc<Notify>) {
         storage_failed: Box::new(|error| super::stop_process(error)),
     };
     (Arc::new(Shared::new(core, hooks)), woken)
+}
+
+/// Leaves a group that goes on: at once, for a leader that proposes nothing would hold it up.
+async fn leave(groups: GroupSet<RaftRuntime>, id: GroupId) {
+    if let Some(group) = groups.get(id) {
+        group.step_down(STEP_DOWN_MAX).await;
+    }
+    groups.stop(id).await.ok();
 }
 
 async fn linger(groups: GroupSet<RaftRuntime>, group: GroupId) {

@@ -112,6 +112,7 @@ struct Inner {
     control: Control,
     metrics: Metrics,
     disk: DiskHandle,
+    supported_version: u64,
 }
 
 /// The ledger of this node.
@@ -130,6 +131,7 @@ pub(crate) struct HandleParts {
     pub(crate) metrics: Metrics,
     pub(crate) submissions: SubmissionQueue,
     pub(crate) disk: DiskHandle,
+    pub(crate) supported_version: u64,
 }
 
 impl LedgerHandle {
@@ -157,6 +159,7 @@ impl LedgerHandle {
             control: parts.control,
             metrics: parts.metrics,
             disk: parts.disk,
+            supported_version: parts.supported_version,
         }))
     }
 
@@ -168,6 +171,12 @@ impl LedgerHandle {
     #[must_use]
     pub fn genesis(&self) -> &Genesis {
         &self.0.genesis
+    }
+
+    /// The newest protocol version that this node runs.
+    #[must_use]
+    pub fn supported_version(&self) -> u64 {
+        self.0.supported_version
     }
 
     /// Reads state at the last final block: whole blocks, never half of one.
@@ -278,7 +287,7 @@ impl LedgerHandle {
         let still_ms = clock::monotonic().0.saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed));
         let is_waiting = self.halted().is_some() || self.disk().is_read_only();
         let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms };
-        progress.complaint().filter(|_| !is_waiting)
+        progress.complaint().filter(|_| !is_waiting && self.outdated().is_none())
     }
 
     /// Why the chain stands still, if it does.

@@ -24,6 +24,7 @@ mod start;
 mod submission;
 mod submission_queue;
 mod sync;
+mod upgrade;
 mod validator_set_proof;
 mod wire;
 

@@ -61,7 +61,7 @@ pub(crate) struct ObserverDriver {
     pub(crate) feeder: mpsc::Sender<Feed>,
     /// When a block was last carried out here.
     pub(crate) applied: Option<TimeMs>,
-    /// The last block of the epoch was carried out here: others certify the next one.
+    /// The last block for this loop was carried out here: the next one has other validators, or rules that this node does not know.
     pub(crate) is_epoch_over: bool,
 }
 
@@ -207,7 +207,7 @@ impl ObserverDriver {
                 super::stop_process(&error);
             }
             self.ledger.publish(&stored, &changes, &transactions, false);
-            self.is_epoch_over = ends_epoch(&changes);
+            self.is_epoch_over = ends_epoch(&changes) || self.ledger.outdated().is_some();
         }
         Ok(Some(commitment))
     }

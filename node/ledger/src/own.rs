@@ -34,7 +34,8 @@ impl LedgerHandle {
             let tx = self.own_transaction(key, op)?;
             self.read(|state| {
                 let account = query::account(state, &tx.account)?.unwrap_or_default();
-                Ok::<_, StateError>(query::base_fee(state)?.fee(tx.weight()) <= account.balance)
+                let funds = account.balance.0.saturating_add(query::grant(state, &tx.account)?.0);
+                Ok::<_, StateError>(query::base_fee(state)?.fee(tx.weight()) <= Uftns(funds))
             })
         };
         affordable().unwrap_or(false)

@@ -32,7 +32,7 @@ use super::peers::Peers;
 use super::sponsor::{SponsorService, Sponsoring};
 use super::submission_queue::SubmissionQueue;
 use super::sync::SyncServer;
-use super::{submission, submission_queue};
+use super::{submission, submission_queue, upgrade};
 
 /// Why the ledger could not be brought up.
 #[derive(Debug, thiserror::Error)]
@@ -148,6 +148,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         metrics,
         submissions,
         disk,
+        supported_version: settings.supported_version(),
     });
     handle.refresh_roster();
     let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);
@@ -221,6 +222,9 @@ impl LedgerService {
         spawn_restarted("sync", (sync, control.accept(lanes::SYNC)?), |(sync, inbox)| Box::pin(sync.run(inbox)));
         spawn_vital("submission-queue", submission_queue::run(door, handle.clone()));
         spawn_vital("evidence", evidence::pursue(handle.clone(), key.clone()));
+        spawn_restarted("upgrades", (handle.clone(), key.clone()), |(ledger, key)| {
+            Box::pin(upgrade::watch(ledger, key))
+        });
         let (sponsoring, asked) = Sponsoring::new();
         let sponsor = SponsorService::new(asked, handle.clone(), key);
         spawn_restarted("sponsor", sponsor, |sponsor| Box::pin(sponsor.run()));

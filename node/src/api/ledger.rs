@@ -131,7 +131,7 @@ fn submit_problem(error: &SubmitError) -> ApiError {
             ApiError::unavailable(sentence(error))
         }
         SubmitError::Pool(_) => ApiError::refused(sentence(error)),
-        SubmitError::Halted(_) | SubmitError::ReadOnly(_) | SubmitError::Closed => {
+        SubmitError::Halted(_) | SubmitError::Outdated(_) | SubmitError::ReadOnly(_) | SubmitError::Closed => {
             ApiError::unavailable(sentence(error))
         }
         SubmitError::State(_) => ApiError::internal(error),
@@ -163,12 +163,22 @@ pub(super) async fn account(
 }
 
 pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow, ApiError> {
-    let read = state
-        .ledger()
-        .read(|state| Ok::<_, mesh30k_ledger::state::StateError>((query::account(state, id)?, query::tip(state)?)));
-    let (account, tip) = read.map_err(|error| ApiError::internal(&error))?;
+    let read = state.ledger().read(|state| {
+        Ok::<_, mesh30k_ledger::state::StateError>((
+            query::account(state, id)?,
+            query::grant(state, id)?,
+            query::tip(state)?,
+        ))
+    });
+    let (account, grant_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
     let account = account.ok_or_else(|| no_account(id, tip.height))?;
-    Ok(AccountRow { account: *id, balance_uftns: account.balance, next_nonce: account.nonce, height: tip.height })
+    Ok(AccountRow {
+        account: *id,
+        balance_uftns: account.balance,
+        grant_uftns,
+        next_nonce: account.nonce,
+        height: tip.height,
+    })
 }
 
 /// Who signs for an account.

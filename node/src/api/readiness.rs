@@ -12,6 +12,7 @@ impl ApiState {
     pub(super) fn not_ready(&self) -> Vec<String> {
         let mut missing: Vec<String> =
             self.ledger().halted().map(|reason| format!("the chain is halted: {reason}")).into_iter().collect();
+        missing.extend(self.ledger().outdated().map(|outdated| outdated.to_string()));
         missing.extend(self.ledger().disk().refusal());
         if let Some(stalled) = self.ledger().stalled() {
             missing.extend(self.unreached());
@@ -42,6 +43,7 @@ impl ApiState {
     /// What is amiss and keeps this node from nothing, one sentence each.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.ledger().silent().into_iter().collect();
+        warnings.extend(self.ledger().upgrade_warning());
         let Ok(member) = self.member() else { return warnings };
         warnings.extend(member.mesh.gone());
         if member.arrival.warm_up().was_formed {

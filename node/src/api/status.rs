@@ -6,8 +6,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use mesh30k_api::status::{DiskRow, Status};
+use mesh30k_api::status::{DiskRow, ProtocolRow, Status};
+use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskReading;
 use mesh30k_runtime::telemetry::CONTENT_TYPE;
@@ -61,6 +63,7 @@ pub(super) fn look(state: &ApiState) -> Status {
         ordered_height: chain.ordered_height,
         leader: chain.leader,
         halted: chain.halted,
+        protocol: protocol_row(ledger).unwrap_or_default(),
         disk: DiskRow { state: disk.as_str().to_owned(), free_bytes, total_bytes },
         pool: chain.pool,
         hosted_agents: node.map_or(0, |node| ledger.roster().hosted_by(node).count()),
@@ -72,6 +75,12 @@ pub(super) fn look(state: &ApiState) -> Status {
         freezes: in_force(state).unwrap_or_default(),
         peak_rss_kib: peak_rss_kib(),
     }
+}
+
+fn protocol_row(ledger: &LedgerHandle) -> Option<ProtocolRow> {
+    let record = ledger.read(query::protocol).ok()?;
+    let (supported, pending) = (ledger.supported_version(), ledger.pending_upgrade());
+    Some(ProtocolRow { version: record.version, since: record.since, supported, pending })
 }
 
 /// Peak resident memory as Linux counts it; 0 elsewhere.

@@ -2,6 +2,7 @@
 
 use mesh30k_chain::PoolRefusal;
 use mesh30k_ledger::execute::{Assessment, assess, count_signed, invalid_signatures};
+use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -25,6 +26,9 @@ pub enum SubmitError {
     /// The chain stands still.
     #[error("the chain is halted: {0}")]
     Halted(String),
+    /// The chain has gone on without this node.
+    #[error(transparent)]
+    Outdated(Outdated),
     /// There is too little room on the disk.
     #[error("{0}")]
     ReadOnly(String),
@@ -72,6 +76,9 @@ impl LedgerHandle {
     pub(crate) fn submit_all(&self, batch: Vec<SignedTransaction>, origin: Origin) -> Vec<Result<TxId, SubmitError>> {
         if let Some(reason) = self.halted() {
             return batch.iter().map(|_| Err(SubmitError::Halted(reason.clone()))).collect();
+        }
+        if let Some(outdated) = self.outdated() {
+            return batch.iter().map(|_| Err(SubmitError::Outdated(outdated))).collect();
         }
         let now = TimeMs(clock::wall_ms());
         let assessed = match self.assess(now, &batch, origin) {

@@ -228,7 +228,7 @@ async fn start(
     Foundation::start(FoundationParts {
         genesis: genesis.clone(),
         kv,
-        ledger: LedgerSettings { block_cache_mib: 2, memtable_mib: 4, snapshot_after_blocks },
+        ledger: LedgerSettings { block_cache_mib: 2, memtable_mib: 4, snapshot_after_blocks, protocol_version_max: 0 },
         identity,
         store_id: store_id(index),
         dir: dir.to_owned(),

@@ -9,6 +9,7 @@
 //! - `panics`: a panic in any part of a node is named, and the mesh goes on;
 //! - `recovery`: the documented commands let a mesh go on that lost two of four validators for good;
 //! - `seats`: a newcomer's votes count, a founder's no more, and no block is missing in between;
+//! - `upgrade`: the rules change under load and nothing is lost; nodes of the past stop, say what to do, and come back updated;
 //! - `wiped`: who forgot what it signed does not come back under its old id (how to see it fail: `tests/README.md`).
 
 mod archive;
@@ -20,4 +21,5 @@ mod output;
 mod panics;
 mod recovery;
 mod seats;
+mod upgrade;
 mod wiped;
