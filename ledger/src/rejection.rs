@@ -189,6 +189,8 @@ pub enum Rejection {
     ParameterUnused(Parameter),
     #[error("no validator could dial node {0}; open its port, and it tells the ledger by itself")]
     NodeUnreachable(NodeId),
+    #[error("the title holds the control character U+{0:04X}; write it as one line of plain text")]
+    ControlInTitle(u32),
 }
 
 /// What a rejection does to the block and to the account.
