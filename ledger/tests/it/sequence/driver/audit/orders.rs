@@ -76,6 +76,13 @@ impl Auditor {
                     listing.words.clear();
                 }
             }
+            _ => self.bought(tx, id),
+        }
+    }
+
+    fn bought(&mut self, tx: &Transaction, id: TxId) {
+        let who = tx.account;
+        match &tx.op {
             Operation::PlaceOrder(op) => {
                 let now = self.now;
                 let listing = self.listing(&op.listing);
