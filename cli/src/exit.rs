@@ -30,6 +30,11 @@ pub(crate) struct UsageError(pub(crate) String);
 #[error("{0}")]
 pub(crate) struct RefusedError(pub(crate) String);
 
+/// The node that would be asked is known not to run.
+#[derive(Debug, thiserror::Error)]
+#[error("the node in {0} does not run; start it with `mesh30k join`, or name another with --api")]
+pub(crate) struct StoppedError(pub(crate) std::path::PathBuf);
+
 impl ExitCode {
     /// The code that fits an error, found by its cause.
     pub(crate) fn of(error: &anyhow::Error) -> Self {
@@ -39,6 +44,9 @@ impl ExitCode {
     fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Self> {
         if cause.is::<UsageError>() {
             return Some(Self::Usage);
+        }
+        if cause.is::<StoppedError>() {
+            return Some(Self::Unreachable);
         }
         if cause.is::<RefusedError>() {
             return Some(Self::Refused);

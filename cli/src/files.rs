@@ -1,7 +1,7 @@
-//! Reading files that people make or fetch.
+//! Reading files that people make or fetch, and writing them whole.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -32,6 +32,13 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
 /// What a JSON file of at most so many bytes holds; `what` says what it should be.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: &str) -> Result<T> {
     serde_json::from_str(&read_text(path, bytes_max)?).with_context(|| format!("{} is not {what}", path.display()))
+}
+
+/// Writes aside and renames: a process that is killed leaves the old file or the new one.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
+    let aside = path.with_added_extension(std::process::id().to_string());
+    let written = File::create(&aside).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+    written.and_then(|()| std::fs::rename(&aside, path)).with_context(|| format!("writing {}", path.display()))
 }
 
 #[cfg(test)]

@@ -5,8 +5,11 @@ mod bids;
 mod carbon_table;
 mod cmd;
 mod content;
+mod diagnosis;
 mod exit;
 mod files;
+mod joined;
+mod node_folder;
 mod output;
 mod payments;
 mod session;
@@ -40,7 +43,9 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Make a node if there is none, join a network and run until Ctrl-C.
-    Up(cmd::up::Up),
+    Join(cmd::join::Join),
+    /// Find out what keeps this machine's node from working, and what to do.
+    Doctor(cmd::doctor::Doctor),
     /// Make, run or configure one node.
     #[command(subcommand)]
     Node(cmd::node::Node),
@@ -103,7 +108,8 @@ fn main() -> std::process::ExitCode {
     };
     let session = cli.session.open();
     let result = match cli.command {
-        Command::Up(command) => command.run(&session),
+        Command::Join(command) => command.run(&session),
+        Command::Doctor(command) => command.run(&session),
         Command::Node(command) => command.run(&session),
         Command::Key(command) => command.run(&session),
         Command::Testnet(command) => command.run(&session),

@@ -19,12 +19,13 @@ use mesh30k_api::client::ApiClient;
 use mesh30k_api::client::wallet::Wallet;
 
 use crate::exit::UsageError;
+use crate::joined::Joined;
 use crate::output::{json, line, note, or_dash};
 
 /// Flags that every command takes.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SessionArgs {
-    /// Address of the node to ask; the running local testnet's first node when none is given.
+    /// Address of the node to ask; the running local testnet's first node, else the joined node, when none is given.
     #[arg(long, global = true, env = "MESH30K_API", value_name = "URL")]
     api: Option<String>,
     /// Print JSON instead of tables.
@@ -61,12 +62,19 @@ impl Session {
     /// A client of the node to ask.
     pub(crate) fn client(&self) -> Result<ApiClient> {
         let testnet = self.testnet.as_ref().map(|testnet| testnet.living_api().to_owned());
-        let base = self.args.api.clone().or(testnet).ok_or_else(|| {
+        let joined = || Joined::find().map(Joined::living_api);
+        let base = self.args.api.clone().or(testnet).map(Ok).or_else(joined).ok_or_else(|| {
             UsageError(
-                "no local testnet is running; start one with `mesh30k testnet up`, or name a node with --api".into(),
+                "no node runs here; start one with `mesh30k join` or `mesh30k testnet up`, or name one with --api"
+                    .into(),
             )
         })?;
-        Ok(ApiClient::new(&base))
+        Ok(ApiClient::new(&base?))
+    }
+
+    /// Whether commands ask another node than the joined one.
+    pub(crate) const fn asks_elsewhere(&self) -> bool {
+        self.args.api.is_some() || self.testnet.is_some()
     }
 
     /// All nodes of the running local testnet; none when another node was named.
@@ -102,8 +110,8 @@ impl Session {
 
     /// As [`Self::unlock`], with the account the key signs for.
     fn unlock_with_account(&self, name: &str) -> Result<(SecretKey, AccountId)> {
-        if let Some(path) = key_file(name) {
-            let key = read_account_key(path)?;
+        if let Some(path) = self.key_file(name) {
+            let key = read_account_key(&path)?;
             let account = KeyPolicy::single(key.public()).account();
             return Ok((key, account));
         }
@@ -118,12 +126,20 @@ impl Session {
         Ok((SecretKey::from_seed(*opened.seed()), opened.account()))
     }
 
+    /// The file, if a key is the joined node's or given by a path; names of keys have neither slash nor point.
+    fn key_file(&self, text: &str) -> Option<PathBuf> {
+        if text == NODE_KEY && !self.names().0.values().any(|name| name == NODE_KEY) {
+            return Joined::find().map(|joined| joined.folder.account_key());
+        }
+        text.contains(['/', '.']).then(|| PathBuf::from(text))
+    }
+
     /// An account given as `ftns1...`, or by its key as [`Self::unlock`] takes it.
     pub(crate) fn account(&self, text: &str) -> Result<AccountId> {
         if text.starts_with("ftns1") {
             return Ok(text.parse()?);
         }
-        if key_file(text).is_some() {
+        if self.key_file(text).is_some() {
             return Ok(KeyPolicy::single(self.public(text)?).account());
         }
         Ok(self.keystore()?.show(&text.parse()?)?.account)
@@ -131,8 +147,8 @@ impl Session {
 
     /// The public half of a key, named as [`Self::unlock`] takes it.
     pub(crate) fn public(&self, name: &str) -> Result<PublicKey> {
-        if let Some(path) = key_file(name) {
-            return Ok(read_account_key(path)?.public());
+        if let Some(path) = self.key_file(name) {
+            return Ok(read_account_key(&path)?.public());
         }
         Ok(PublicKey(self.keystore()?.show(&name.parse()?)?.public))
     }
@@ -160,7 +176,7 @@ impl Session {
 
     /// The folder of a key, named as [`Self::unlock`] takes it.
     pub(crate) fn key_folder(&self, name: &str) -> Result<PathBuf> {
-        match key_file(name) {
+        match self.key_file(name) {
             Some(path) => Ok(path.parent().map_or_else(PathBuf::new, Path::to_owned)),
             None => Ok(self.keystore()?.dir().to_owned()),
         }
@@ -207,11 +223,8 @@ impl Names {
     }
 }
 
-/// The path, if a key is given by one; names of keys have neither slash nor point.
-fn key_file(text: &str) -> Option<&Path> {
-    text.contains(['/', '.']).then(|| Path::new(text))
-}
-
+/// What the key of the joined node's account is called, unless the keystore has one of this name.
+pub(crate) const NODE_KEY: &str = "node";
 /// A clock that is so much behind is told.
 const BEHIND_MS_TOLD: u64 = 10_000;
 /// How long a command waits for its transaction to be final.

@@ -31,7 +31,7 @@ pub(crate) struct DiskTask {
 ///
 /// # Errors
 /// What the system says.
-pub(crate) fn read(path: &Path) -> io::Result<DiskReading> {
+pub fn read(path: &Path) -> io::Result<DiskReading> {
     let found = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
     Ok(DiskReading { free_bytes: bytes(found.f_bavail), total_bytes: bytes(found.f_blocks) })

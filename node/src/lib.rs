@@ -10,6 +10,7 @@ pub mod join;
 pub mod mesh;
 pub mod node;
 pub mod offences;
+pub mod probe;
 pub mod recovery;
 pub mod sectors;
 pub mod stopped_node;

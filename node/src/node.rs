@@ -37,6 +37,7 @@ use crate::duties::{self, DutyParts};
 use crate::gossip;
 use crate::join::{HostProfile, Joined, Registrar};
 use crate::mesh::{AgentReports, MeshParts, MeshService};
+use crate::probe::network_name;
 use crate::tasks::{self, TaskParts};
 
 /// Why a node did not start, each with what to do.
@@ -166,13 +167,14 @@ impl Node {
             member: Arc::clone(&member),
             replay: replay_note(&config.agents),
             grid: grid.clone(),
+            registration_failure: Arc::default(),
             live: LiveDesk::new(stop.clone()),
         });
         watch_disk(&foundation, disk, &metrics, &stop);
         starting.is_over();
-        start_api(listener, state, &stop);
+        start_api(listener, state.clone(), &stop);
         progress(&format!("API at http://{api}, and there a page for a browser"));
-        let me = register(config, store_id, &foundation, &identity, &stop, &progress).await?;
+        let me = register(config, store_id, &foundation, &identity, &stop, &progress, &state).await?;
         let groups = foundation.groups(me)?;
         let parts = MemberParts { config, me, identity, groups: &groups, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&foundation, parts)?;
@@ -252,8 +254,7 @@ fn network_config(
     keypair: Keypair,
     store_id: &Hash,
 ) -> Result<mesh30k_p2p::Config, NodeError> {
-    // Two chains of one name must not meet: some digits of the genesis tell them apart.
-    let chain = format!("{}-{}", genesis.chain, genesis.hash().short());
+    let chain = network_name(&genesis.context());
     let mut network = mesh30k_p2p::Config::new(chain, keypair, network_seed(store_id));
     network.listen = addresses("p2p.listen", &config.p2p.listen)?;
     network.bootstrap = addresses("network.bootstrap", &config.network.bootstrap)?;
@@ -283,6 +284,7 @@ async fn register(
     identity: &Arc<NodeIdentity>,
     stop: &CancellationToken,
     progress: &Progress,
+    api: &ApiState,
 ) -> Result<NodeId, NodeError> {
     let profile = HostProfile {
         store_id,
@@ -293,7 +295,7 @@ async fn register(
     let wanted = profile.agents.len();
     let (ledger, control) = (foundation.ledger.clone(), foundation.control.clone());
     let mut registrar = Registrar::new(ledger, control, Arc::clone(identity), profile);
-    let Joined { node, agents } = registrar.join().await;
+    let Joined { node, agents } = registrar.join(|reason| api.registration_failed(reason)).await;
     progress(&format!("registered as node {node} with {agents} agents"));
     if agents < wanted {
         progress(&format!(

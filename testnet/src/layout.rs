@@ -4,7 +4,7 @@
 //! DIR/lock              held by the driver that uses the folder; its process id inside
 //! DIR/layout.json       who there is; there once everything else is
 //! DIR/genesis.json      for everybody, and for offline verification
-//! DIR/network.json      for whoever joins from outside: `mesh30k up --network DIR/network.json`
+//! DIR/network.json      for whoever joins from outside: `mesh30k join DIR/network.json`
 //! DIR/keys/             operator and users, encrypted; DIR/passphrase opens them
 //! DIR/node-1/           configuration, log and data directory of a node
 //! ```

@@ -314,7 +314,7 @@ fn invite(console: &Console, layout: &Layout, is_found: bool) {
     }
     // A folder of its own: another guest's may be that of an earlier network.
     let guest = layout.dir.join("guest");
-    let join = format!("{program} up --network {} --dir {}", layout.network_file().display(), guest.display());
+    let join = format!("{program} join {} --dir {}", layout.network_file().display(), guest.display());
     console.note("Join it with a node of your own:");
     wrap(&join, "  ", COLUMNS).iter().for_each(|line| console.line(line));
     console.note("Ctrl-C stops everything.");

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::mesh::TestMesh;
 use crate::program::program;
+use crate::wait::wait_until;
 
 /// How long a command may take.
 const COMMAND_MAX: Duration = Duration::from_secs(60);
@@ -78,15 +79,7 @@ impl Shell {
     #[track_caller]
     pub fn run(&self, arguments: &[&str]) -> Answer {
         let (out, err) = (self.home.join("stdout"), self.home.join("stderr"));
-        let mut command = Command::new(&self.program);
-        let file = |path: &Path| File::create(path).expect("a file for the command's output");
-        command.args(arguments).stdin(Stdio::null()).stdout(file(&out)).stderr(file(&err)).current_dir(&self.home);
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_")) {
-            command.env_remove(name);
-        }
-        command.env("HOME", &self.home).env("XDG_DATA_HOME", self.home.join("data")).env_remove("RUST_LOG");
-        command.envs(self.variables.iter().map(|(name, value)| (name, value)));
-        let mut child = command.spawn().expect("the binary starts");
+        let mut child = self.spawn(arguments, &out, &err);
         let pid = Pid::from_child(&child);
         let (ended, told) = mpsc::sync_channel(1);
         thread::spawn(move || ended.send(child.wait()));
@@ -99,6 +92,72 @@ impl Shell {
         let status = status.expect("own child");
         Answer { code: status.code(), stdout: read(&out), stderr: read(&err) }
     }
+
+    /// Starts `mesh30k arguments..` as in another terminal; one at a time.
+    #[must_use]
+    pub fn start(&self, arguments: &[&str]) -> Background {
+        let (out, err) = (self.home.join("background.stdout"), self.home.join("background.stderr"));
+        Background { child: self.spawn(arguments, &out, &err), out, err }
+    }
+
+    fn spawn(&self, arguments: &[&str], out: &Path, err: &Path) -> Child {
+        let mut command = Command::new(&self.program);
+        let file = |path: &Path| File::create(path).expect("a file for the command's output");
+        command.args(arguments).stdin(Stdio::null()).stdout(file(out)).stderr(file(err)).current_dir(&self.home);
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_")) {
+            command.env_remove(name);
+        }
+        command.env("HOME", &self.home).env("XDG_DATA_HOME", self.home.join("data")).env_remove("RUST_LOG");
+        command.envs(self.variables.iter().map(|(name, value)| (name, value)));
+        command.spawn().expect("the binary starts")
+    }
+}
+
+/// A command that runs beside the test; killed without warning when dropped.
+#[derive(Debug)]
+pub struct Background {
+    child: Child,
+    out: PathBuf,
+    err: PathBuf,
+}
+
+impl Background {
+    /// Waits until it has printed these words, however they are broken into lines.
+    ///
+    /// # Panics
+    /// When it does not.
+    #[track_caller]
+    pub fn wait_for(&self, words: &str) {
+        wait_until(&format!("it says `{words}`"), COMMAND_MAX, || {
+            let said = read(&self.out);
+            if unwrapped(&said).contains(words) { Ok(()) } else { Err(format!("{said}\n{}", read(&self.err))) }
+        });
+    }
+
+    /// Presses Ctrl-C and waits for its end.
+    ///
+    /// # Panics
+    /// When it does not end.
+    #[track_caller]
+    pub fn interrupt(mut self) -> Answer {
+        kill_process(Pid::from_child(&self.child), Signal::INT).expect("own child");
+        let ended = || self.child.try_wait().expect("own child").ok_or_else(|| read(&self.err));
+        let code = wait_until("it ends on Ctrl-C", COMMAND_MAX, ended).code();
+        Answer { code, stdout: read(&self.out), stderr: read(&self.err) }
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        // Both fail only when it is gone already.
+        let _ = (self.child.kill(), self.child.wait());
+    }
+}
+
+/// A text with one space between its words.
+#[must_use]
+pub fn unwrapped(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn read(path: &Path) -> String {

@@ -2,9 +2,11 @@
 
 pub(crate) mod carbon;
 pub(crate) mod contribution;
+pub(crate) mod doctor;
 pub(crate) mod event;
 pub(crate) mod freeze;
 pub(crate) mod gov;
+pub(crate) mod join;
 pub(crate) mod key;
 pub(crate) mod ledger;
 pub(crate) mod market;
@@ -16,4 +18,3 @@ pub(crate) mod recover;
 pub(crate) mod stake;
 pub(crate) mod task;
 pub(crate) mod testnet;
-pub(crate) mod up;

@@ -2,23 +2,18 @@
 
 mod rotate;
 
-use std::fs::{self, OpenOptions};
-use std::io::Write as _;
-use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use mesh30k_config::datadir::{self, DataDir};
-use mesh30k_config::{Config, Layers, NetworkFile, Value, compose, explain};
+use mesh30k_config::datadir;
+use mesh30k_config::{Config, Layers, NetworkFile, explain};
 use mesh30k_keys::identity::NodeIdentity;
-use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::AccountId;
-use mesh30k_node::node::Node as RunningNode;
+use mesh30k_node::node::{Node as RunningNode, Progress};
 use mesh30k_runtime::output::{Lines, flush_log};
 use mesh30k_runtime::{priority, telemetry};
 use serde::Serialize;
@@ -26,18 +21,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cmd::recover::Recover;
 use crate::exit::UsageError;
-use crate::files::read_json;
-use crate::output::{json, line, lines, note};
+use crate::node_folder::NodeFolder;
+use crate::output::{json, line, lines};
 use crate::session::Session;
-
-/// Name of the configuration file in a node's folder.
-const CONFIG_FILE: &str = "node.toml";
-/// Name of the copy of the genesis in a node's folder.
-const GENESIS_FILE: &str = "genesis.json";
-/// Largest genesis that is read.
-const GENESIS_BYTES_MAX: u64 = 16 << 20;
-/// Ports that a new node tries one after the other, where no address is named.
-const PORTS: u16 = 100;
 
 /// Make, run or configure one node.
 #[derive(Subcommand)]
@@ -89,22 +75,32 @@ pub(crate) enum Node {
 pub(crate) struct InitArgs {
     /// The network to join: a file with its chain, genesis and bootstrap addresses.
     #[arg(long, value_name = "FILE")]
-    pub(crate) network: PathBuf,
+    network: PathBuf,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// Where a node lies, and what is to stand in its configuration.
+#[derive(Args, Clone)]
+pub(crate) struct NodeArgs {
     /// The node's folder; one per network in the data directory when not given.
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     /// Agents to host.
     #[arg(long)]
-    pub(crate) agents: Option<u32>,
+    agents: Option<u32>,
     /// Where the machine stands: two letters of ISO 3166.
     #[arg(long)]
-    pub(crate) region: Option<String>,
+    region: Option<String>,
     /// Where to listen for other nodes.
     #[arg(long, value_name = "MULTIADDR")]
-    pub(crate) listen: Vec<String>,
+    listen: Vec<String>,
     /// Where the HTTP API listens.
     #[arg(long, value_name = "ADDRESS")]
-    pub(crate) api_listen: Option<String>,
+    api_listen: Option<String>,
+    /// Writes one key into the node's configuration; may be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    settings: Vec<String>,
 }
 
 impl Node {
@@ -116,7 +112,11 @@ impl Node {
                 line(format!("run it: mesh30k node run --config {}", made.display()));
                 Ok(())
             }
-            Self::Run { config, settings } => run(&layers(Some(&config), &settings)?.finish()?),
+            Self::Run { config, settings } => {
+                // A node goes on whoever reads what it says.
+                let out = Lines::to(std::io::stdout())?;
+                run(&layers(Some(&config), &settings)?.finish()?, Arc::new(move |text: &str| out.line(text)))
+            }
             Self::Identity { config } => identity(session, &layers(Some(&config), &[])?.finish()?),
             Self::Rotate { config } => {
                 let config = layers(Some(&config), &[])?.finish()?;
@@ -176,92 +176,43 @@ fn identity(session: &Session, config: &Config) -> Result<()> {
 }
 
 impl InitArgs {
-    /// The configuration file of the node's folder, there or to be made; refused when the folder is that of a node of another network.
-    pub(crate) fn config_path(&self) -> Result<PathBuf> {
-        let network = NetworkFile::read(&self.network)?;
-        let folder = self.folder(&network)?;
-        let (config, genesis) = (folder.join(CONFIG_FILE), folder.join(GENESIS_FILE));
-        if config.exists() && genesis.exists() {
-            let own: Genesis = read_json(&genesis, GENESIS_BYTES_MAX, "a genesis")?;
-            if own.hash() != network.genesis().hash() {
-                let shown = folder.display();
-                return Err(UsageError(format!(
-                    "the node in {shown} belongs to another network of the name {}; choose another folder with --dir",
-                    own.chain
-                ))
-                .into());
-            }
-        }
-        Ok(config)
-    }
-
-    fn folder(&self, network: &NetworkFile) -> Result<PathBuf> {
-        if let Some(dir) = &self.dir {
-            return Ok(std::path::absolute(dir)?);
-        }
-        let (xdg, home) = (std::env::var("XDG_DATA_HOME").ok(), std::env::var("HOME").ok());
-        Ok(datadir::default_path(network.genesis().chain.as_str(), xdg.as_deref(), home.as_deref())?)
-    }
-
     /// Makes the node's folder; an existing configuration is never overwritten.
-    pub(crate) fn init(&self) -> Result<PathBuf> {
+    fn init(&self) -> Result<PathBuf> {
         let network = NetworkFile::read(&self.network)?;
         // Whatever the time: founders make their nodes before the network starts.
         network.verify_signatures()?;
-        let folder = self.folder(&network)?;
-        let config = folder.join(CONFIG_FILE);
+        let folder = NodeFolder::of(self.node.dir.as_deref(), &network)?;
+        let config = folder.config_file();
         if config.exists() {
             bail!("{} exists already; run it with `mesh30k node run --config {0}`", config.display());
         }
-        let text = self.compose(&network, &folder)?;
-        let data = DataDir::open(&folder)?;
-        let identity = NodeIdentity::load_or_create(&data.keys())?;
-        fs::write(folder.join(GENESIS_FILE), serde_json::to_vec_pretty(network.genesis())?)
-            .with_context(|| format!("writing {}", folder.join(GENESIS_FILE).display()))?;
-        // Last: a folder with a configuration is complete.
-        write_new(&config, &text)?;
+        let identity = folder.write(&network, &self.node.settings(&folder, &network)?)?;
         line(format!("account {}", KeyPolicy::single(identity.account().public()).account()));
         line(format!("peer id {}", identity.transport()?.public().to_peer_id()));
         Ok(config)
     }
+}
 
-    fn compose(&self, network: &NetworkFile, folder: &Path) -> Result<String> {
-        let path = |path: PathBuf| Value::Text(path.display().to_string());
-        let mut settings =
-            vec![("network.genesis", path(folder.join(GENESIS_FILE))), ("node.data_dir", path(folder.to_owned()))];
-        settings.extend(network.settings());
-        if let Some(agents) = self.agents {
-            settings.push(("agents.count", Value::Integer(i64::from(agents))));
-        }
-        if let Some(region) = &self.region {
-            settings.push(("node.region", Value::Text(region.clone())));
-        }
-        let defaults = Layers::new().finish()?;
-        let usual = defaults.p2p.listen.first().and_then(|address| address.rsplit('/').next()?.parse().ok());
-        if !self.listen.is_empty() {
-            settings.push(("p2p.listen", Value::List(self.listen.clone())));
-        } else if let Some(port) = usual.and_then(|usual| other_port(Ipv4Addr::UNSPECIFIED, usual)) {
-            settings.push(("p2p.listen", Value::List(vec![format!("/ip4/0.0.0.0/tcp/{port}")])));
-        }
-        if let Some(address) = &self.api_listen {
-            settings.push(("api.listen", Value::Text(address.clone())));
-        } else if let Some(port) = other_port(Ipv4Addr::LOCALHOST, defaults.api.listen.port()) {
-            note(format_args!("Port {} is taken: this node's API is at 127.0.0.1:{port}.", defaults.api.listen.port()));
-            settings.push(("api.listen", Value::Text(format!("127.0.0.1:{port}"))));
-        }
-        Ok(compose(&settings)?)
+impl NodeArgs {
+    /// What the folder's configuration is to say: the flags, over what it says by itself.
+    pub(crate) fn settings(&self, folder: &NodeFolder, network: &NetworkFile) -> Result<Layers> {
+        folder.with_free_ports(self.over(folder.settings(network)?)?)
     }
-}
 
-/// The next free port, when somebody listens at the usual one, as another node on this machine does.
-fn other_port(address: Ipv4Addr, usual: u16) -> Option<u16> {
-    let is_free = |port: &u16| TcpListener::bind((address, *port)).is_ok();
-    if is_free(&usual) { None } else { (usual..usual.saturating_add(PORTS)).find(is_free) }
-}
-
-fn write_new(path: &Path, text: &str) -> Result<()> {
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o644).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {}", path.display()))
+    /// The flags, over other layers.
+    pub(crate) fn over(&self, mut layers: Layers) -> Result<Layers> {
+        for (flag, key, value) in [
+            ("--agents", "agents.count", self.agents.map(|agents| agents.to_string())),
+            ("--region", "node.region", self.region.clone()),
+            ("--listen", "p2p.listen", (!self.listen.is_empty()).then(|| self.listen.join(","))),
+            ("--api-listen", "api.listen", self.api_listen.clone()),
+        ] {
+            if let Some(value) = value {
+                layers = layers.flag(flag, key, &value)?;
+            }
+        }
+        with_flags(layers, &self.settings)
+    }
 }
 
 /// Defaults, file, environment, flags.
@@ -270,10 +221,17 @@ pub(crate) fn layers(config: Option<&Path>, settings: &[String]) -> Result<Layer
     if let Some(path) = config {
         layers = layers.file(path)?;
     }
+    with_flags(with_environment(layers)?, settings)
+}
+
+pub(crate) fn with_environment(layers: Layers) -> Result<Layers> {
     // Variables that are not text can't be ours.
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    layers = layers.variables(variables)?;
+    Ok(layers.variables(variables)?)
+}
+
+fn with_flags(mut layers: Layers, settings: &[String]) -> Result<Layers> {
     for setting in settings {
         let pair = setting.split_once('=');
         let (key, value) = pair.ok_or_else(|| UsageError(format!("--set takes KEY=VALUE, not `{setting}`")))?;
@@ -283,7 +241,7 @@ pub(crate) fn layers(config: Option<&Path>, settings: &[String]) -> Result<Layer
 }
 
 /// Runs a node until Ctrl-C or SIGTERM; a second signal ends the process at once.
-pub(crate) fn run(config: &Config) -> Result<()> {
+pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -293,10 +251,8 @@ pub(crate) fn run(config: &Config) -> Result<()> {
     let ended = runtime.block_on(async {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         // Registration may have to wait for validators; leaving must not.
-        // A node goes on whoever reads what it says.
-        let out = Lines::to(std::io::stdout())?;
         let started = tokio::select! {
-            started = RunningNode::start(config, Arc::new(move |text: &str| out.line(text))) => Some(started?),
+            started = RunningNode::start(config, progress) => Some(started?),
             () = asked_to_end(&mut interrupt, &mut terminate) => None,
         };
         let Some(node) = started else { return Ok(()) };

@@ -47,7 +47,7 @@ fn a_guest_finds_free_ports_and_is_not_taken_for_that_of_another_network() {
         config.contains("listen = \"127.0.0.1:74") && !config.contains(":7400") && !config.contains("/7430"),
         "{config}"
     );
-    let other = mesh30k(home.path(), &["up", "--network", &second, "--dir", "guest"]).output().unwrap();
+    let other = mesh30k(home.path(), &["join", &second, "--dir", "guest"]).output().unwrap();
     let (code, _, errors) = told(&other);
     assert!(code == Some(2) && errors.contains("belongs to another network"), "{errors}");
 }

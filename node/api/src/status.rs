@@ -16,12 +16,19 @@ pub struct Status {
     pub genesis: Hash,
     /// This node's number on the ledger, once registered.
     pub node: Option<NodeId>,
+    /// Until then, why its last try to register came to nothing.
+    pub registration_failure: Option<String>,
     /// Its libp2p identity.
     pub peer_id: String,
     /// `validator` or `observer`.
     pub role: String,
     /// Connected peers.
     pub peers: usize,
+    /// How others reach it, as they measured it.
+    #[serde(default)]
+    pub reachability: Reachability,
+    /// What its router does to connections, once that is known.
+    pub nat: Option<NatKind>,
     /// Height of the last certified block executed here.
     pub final_height: Height,
     /// Its block time.
@@ -54,6 +61,33 @@ pub struct Status {
     pub freezes: Vec<FreezeRow>,
     /// Resident memory of the process in KiB, its peak.
     pub peak_rss_kib: u64,
+}
+
+/// How others reach a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reachability {
+    /// Nobody has tried yet.
+    #[default]
+    Unknown,
+    /// Others dialled it back.
+    Direct,
+    /// Behind a router: through a relay, and over its own connections.
+    Relayed,
+    /// Only over its own connections.
+    Outbound,
+}
+
+/// How a router translates a node's address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NatKind {
+    /// Peers see the node's own address.
+    None,
+    /// All peers see the same port.
+    Cone,
+    /// Each peer sees another port.
+    Symmetric,
 }
 
 /// Room on the disk of a node.

@@ -90,6 +90,15 @@ impl Layers {
         Ok(self)
     }
 
+    /// The text of a file with every key that is set.
+    ///
+    /// # Errors
+    /// As [`crate::compose`].
+    pub fn to_text(&self) -> Result<String, ConfigError> {
+        let settings: Vec<_> = self.values.iter().map(|(name, (value, _))| (*name, value.clone())).collect();
+        crate::compose(&settings)
+    }
+
     /// Where a key's value comes from.
     #[must_use]
     pub fn origin(&self, name: &str) -> Origin {

@@ -66,7 +66,7 @@ const fn key(name: &'static str, kind: Kind, default: &'static str, unit: &'stat
 
 /// All sections, with what they are about.
 pub(super) const SECTIONS: [(&str, &str); 10] = [
-    ("network", "Which mesh to join; usually set by `--network FILE`."),
+    ("network", "Which mesh to join; usually set by `mesh30k join`."),
     ("node", "This machine."),
     ("p2p", "Links to other nodes."),
     ("api", "The HTTP API and metrics, for this machine only."),

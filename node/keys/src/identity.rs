@@ -119,9 +119,23 @@ pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
 
 fn load_or_create_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
     match read_seed(path) {
-        Err(IdentityError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => create_seed(path),
+        Err(IdentityError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+            create_whole_seed(path)
+        }
         read => read,
     }
+}
+
+/// Written aside and then named: a process that is killed leaves a whole key or none.
+fn create_whole_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
+    let draft = path.with_extension(format!("key.{}", std::process::id()));
+    // Of a killed process that had this number; if it stays, making it anew says so.
+    let _ = fs::remove_file(&draft);
+    let seed = create_seed(&draft)?;
+    // Unlike renaming, linking replaces no key.
+    let named = fs::hard_link(&draft, path).and(fs::remove_file(&draft));
+    let synced = named.and_then(|()| fs::File::open(path.with_file_name("."))?.sync_all());
+    synced.map(|()| seed).map_err(|source| IdentityError::Io { path: path.to_owned(), action: "creating", source })
 }
 
 pub(crate) fn read_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwapOption;
 use mesh30k_api::carbon::OwnIntensity;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_ledger_service::LedgerHandle;
@@ -46,6 +47,8 @@ pub struct ApiParts {
     pub replay: String,
     /// What this node reads of its own grid, if it was told to.
     pub grid: Option<GridHandle>,
+    /// Why the last try to register came to nothing.
+    pub registration_failure: Arc<ArcSwapOption<String>>,
     /// Where those are served who watch.
     pub live: LiveDesk,
 }
@@ -88,6 +91,15 @@ impl ApiState {
     /// What this node's own source says of its grid now.
     pub(super) fn own_intensity(&self) -> Option<OwnIntensity> {
         self.0.grid.as_ref().map(|grid| grid.shown(TimeMs(clock::wall_ms())))
+    }
+
+    pub(crate) fn registration_failed(&self, reason: String) {
+        self.0.registration_failure.store(Some(Arc::new(reason)));
+    }
+
+    /// Why this node is not registered, while it is not.
+    pub(super) fn registration_failure(&self) -> Option<String> {
+        self.0.registration_failure.load().as_deref().filter(|_| self.node().is_none()).cloned()
     }
 
     /// The parts of a registered node.

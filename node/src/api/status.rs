@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use mesh30k_api::status::{DiskRow, Status};
+use mesh30k_api::status::{DiskRow, Reachability, Status};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskReading;
@@ -52,9 +52,12 @@ pub(super) fn look(state: &ApiState) -> Status {
         chain: context.chain.to_string(),
         genesis: context.genesis,
         node,
+        registration_failure: state.registration_failure(),
         peer_id: control.local_peer_id().to_string(),
         role: if chain.is_validator { "validator" } else { "observer" }.to_owned(),
         peers: control.peers().len(),
+        reachability: Reachability::Unknown,
+        nat: None,
         final_height: chain.tip.height,
         final_time: chain.tip.time,
         clock: TimeMs(clock::wall_ms()),

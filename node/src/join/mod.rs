@@ -98,7 +98,8 @@ impl Registrar {
     }
 
     /// Registers until the node is on the ledger with as many agents of its profile as it may have. Doing it again is harmless.
-    pub async fn join(&mut self) -> Joined {
+    /// `failed` hears why a try came to nothing.
+    pub async fn join(&mut self, failed: impl Fn(String)) -> Joined {
         let mut pause = RETRY_PAUSE;
         loop {
             match self.registration() {
@@ -109,6 +110,7 @@ impl Registrar {
                     Ok(()) => pause = RETRY_PAUSE,
                     Err(reason) => {
                         tracing::warn!(%reason, "registration did not go through yet; trying again");
+                        failed(reason);
                         tokio::time::sleep(pause).await;
                         pause = pause.saturating_mul(2).min(RETRY_PAUSE_MAX);
                     }

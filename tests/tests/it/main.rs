@@ -6,6 +6,7 @@ mod carbon;
 mod chaos;
 mod edges;
 mod fixtures;
+mod join;
 mod market;
 mod netns;
 mod operations;

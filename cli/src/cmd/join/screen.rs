@@ -1,0 +1,37 @@
+//! Where `join` says what happens. A node goes on whoever reads it.
+
+use std::io;
+
+use mesh30k_ledger::types::visible;
+use mesh30k_runtime::output::Lines;
+
+use crate::diagnosis::Finding;
+
+/// Standard output: text for people, or a JSON object for each finding. Clones are the same.
+#[derive(Clone)]
+pub(super) struct Screen {
+    out: Lines,
+    is_json: bool,
+}
+
+impl Screen {
+    pub(super) fn open(is_json: bool) -> io::Result<Self> {
+        Ok(Self { out: Lines::to(io::stdout())?, is_json })
+    }
+
+    pub(super) fn finding(&self, finding: &Finding) {
+        let lines = if self.is_json { vec![serde_json::json!(finding).to_string()] } else { finding.lines() };
+        lines.iter().for_each(|line| self.out.line(line));
+    }
+
+    /// What is only for people.
+    pub(super) fn text(&self, text: &str) {
+        if !self.is_json {
+            text.lines().for_each(|line| self.out.line(&visible(line)));
+        }
+    }
+
+    pub(super) fn flush(&self) {
+        self.out.flush();
+    }
+}

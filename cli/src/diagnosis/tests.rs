@@ -1,0 +1,108 @@
+//! Faults that a test can't bring upon the machine it runs on; the others are provoked against the binary.
+
+use mesh30k_api::status::{Reachability, Status};
+use mesh30k_ledger::types::{AccountId, TimeMs};
+use mesh30k_node::probe::{Miss, Probe};
+use mesh30k_runtime::disk::DiskLimits;
+use serde_json::json;
+
+use super::State;
+use super::checks::diagnose;
+use super::facts::{Disk, Facts, Keys, Process};
+
+const HOUR_MS: i64 = 3_600_000;
+const NOW_MS: u64 = 1_000_000_000;
+
+/// A node with which all is well but for `change`.
+fn facts(change: impl FnOnce(&mut Status)) -> Facts {
+    let mut status: Status = serde_json::from_value(json!({
+        "version": env!("CARGO_PKG_VERSION"), "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer",
+        "peers": 3, "reachability": "relayed", "nat": "cone", "final_height": 9, "final_time": NOW_MS, "clock": NOW_MS,
+        "ordered_height": 9, "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "pool": 0, "hosted_agents": 2,
+        "duties": [], "replay": "", "not_ready": [], "peak_rss_kib": 0,
+    }))
+    .unwrap();
+    change(&mut status);
+    let limits = DiskLimits { read_only_bytes: 256 << 20, resume_bytes: 384 << 20 };
+    Facts {
+        keys: Keys { account: Ok(AccountId([1; 20])), exposed: None },
+        disk: Disk { dir: "/data".into(), free_bytes: 1 << 30, limits },
+        ports: Vec::new(),
+        proxy_variable: None,
+        bootstrap: probes(&[Ok(Some(3))]),
+        process: Process::Running(Box::new(status)),
+    }
+}
+
+fn probes(outcomes: &[Result<Option<i64>, Miss>]) -> Vec<Probe> {
+    outcomes.iter().map(|&clock_ahead_ms| Probe { place: "a.example:7430".into(), clock_ahead_ms }).collect()
+}
+
+/// What is not ok is this, and nothing else.
+#[track_caller]
+fn finds(facts: &Facts, wanted: &[(State, &str)]) {
+    let found: Vec<_> = diagnose(facts).into_iter().filter(|finding| finding.state != State::Ok).collect();
+    assert_eq!(found.len(), wanted.len(), "{found:#?}");
+    for (finding, (state, words)) in found.iter().zip(wanted) {
+        assert!(finding.state == *state && finding.reason.contains(words), "{finding:?}");
+        assert!(finding.lines().iter().all(|line| line.len() <= 80), "{:#?}", finding.lines());
+    }
+}
+
+#[test]
+fn a_node_behind_a_router_and_a_proxy_is_well() {
+    finds(&Facts { proxy_variable: Some("HTTPS_PROXY"), ..facts(|_| {}) }, &[]);
+}
+
+#[test]
+fn a_clock_that_is_two_hours_off_is_blamed_and_the_chain_is_not() {
+    for (ahead_ms, words) in
+        [(2 * HOUR_MS, "2 h ahead of the network; set"), (-2 * HOUR_MS, "2 h behind the network; set")]
+    {
+        let off = facts(|status| status.clock = TimeMs(NOW_MS.saturating_add_signed(ahead_ms)));
+        finds(&Facts { bootstrap: probes(&[Ok(Some(ahead_ms))]), ..off }, &[(State::Fail, words)]);
+    }
+}
+
+#[test]
+fn one_bootstrap_node_that_lies_about_the_time_is_not_believed() {
+    for lie in [i64::MIN, HOUR_MS] {
+        finds(&Facts { bootstrap: probes(&[Ok(Some(lie)), Ok(Some(5))]), ..facts(|_| {}) }, &[]);
+    }
+}
+
+#[test]
+fn a_silent_bootstrap_node_fails_only_when_there_is_no_other_way_in() {
+    let (firewall, alone) = ("out of your firewall", || facts(|status| status.peers = 0));
+    let (no_time, dialling) = ((State::Warn, "not compared"), (State::Wait, "keeps dialling"));
+    finds(&Facts { bootstrap: probes(&[Err(Miss::Silent)]), ..alone() }, &[(State::Fail, firewall), no_time, dialling]);
+    finds(&Facts { bootstrap: probes(&[Err(Miss::Silent)]), ..facts(|_| {}) }, &[(State::Warn, firewall), no_time]);
+    finds(
+        &Facts { bootstrap: probes(&[Err(Miss::Silent), Ok(Some(0))]), ..alone() },
+        &[(State::Warn, firewall), dialling],
+    );
+}
+
+#[test]
+fn a_disk_that_filled_fails_until_the_node_writes_again() {
+    for (seen, state) in [("read-only", State::Fail), ("low", State::Warn)] {
+        let mut facts = facts(|status| status.disk.state = seen.into());
+        facts.disk.free_bytes = 300 << 20;
+        finds(&facts, &[(state, "only 300 MiB are free in /data, and a node needs 384 MiB; make room")]);
+    }
+}
+
+#[test]
+fn what_a_running_node_lacks_is_named() {
+    finds(&facts(|status| status.clock.0 += 600_000), &[(State::Wait, "the last block, 9, is 10 min old")]);
+    finds(&facts(|status| status.halted = Some("roots differ".into())), &[(State::Fail, "roots differ")]);
+    finds(&facts(|status| status.version = "0.0.0".into()), &[(State::Warn, "stop it and join again")]);
+    finds(&facts(|status| status.reachability = Reachability::Outbound), &[(State::Warn, "forward its port")]);
+    let refused = facts(|status| (status.node, status.registration_failure) = (None, Some("too many".into())));
+    finds(&refused, &[(State::Wait, "too many; leave the node running")]);
+}
+
+#[test]
+fn what_a_peer_said_does_not_steer_the_terminal() {
+    assert!(!State::Wait.of("registration", "\u{1b}[2Jno").lines().concat().contains('\u{1b}'));
+}

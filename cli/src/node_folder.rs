@@ -1,0 +1,140 @@
+//! What `join` and `node init` put into a node's data directory: configuration, genesis, and the network file they came from.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use mesh30k_config::datadir::{self, DataDir};
+use mesh30k_config::{Layers, NetworkFile, Origin, Value, compose};
+use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity};
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_node::probe::socket_of;
+use serde::{Deserialize, Serialize};
+
+use crate::exit::UsageError;
+use crate::files::{read_json, replace};
+use crate::output::note;
+
+const CONFIG_FILE: &str = "node.toml";
+const GENESIS_FILE: &str = "genesis.json";
+const NETWORK_FILE: &str = "network.json";
+/// Ports that a new node tries one after the other, where no address is named.
+const PORTS: u16 = 100;
+
+/// The folder of a node, there or to be made.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeFolder(PathBuf);
+
+impl NodeFolder {
+    pub(crate) fn at(dir: &Path) -> Result<Self> {
+        Ok(Self(std::path::absolute(dir)?))
+    }
+
+    /// The one that is named, else the network's own under the user's data folder.
+    pub(crate) fn of(dir: Option<&Path>, network: &NetworkFile) -> Result<Self> {
+        if let Some(dir) = dir {
+            return Self::at(dir);
+        }
+        let (xdg, home) = (std::env::var("XDG_DATA_HOME").ok(), std::env::var("HOME").ok());
+        Ok(Self(datadir::default_path(network.genesis().chain.as_str(), xdg.as_deref(), home.as_deref())?))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub(crate) fn config_file(&self) -> PathBuf {
+        self.0.join(CONFIG_FILE)
+    }
+
+    pub(crate) fn account_key(&self) -> PathBuf {
+        datadir::keys_of(&self.0).join(ACCOUNT_KEY_FILE)
+    }
+
+    /// The process that runs the node, if one does.
+    pub(crate) fn holder(&self) -> Option<u32> {
+        datadir::holder(&self.0)
+    }
+
+    /// The network file that the node trusts, once it has one.
+    pub(crate) fn network(&self) -> Result<Option<NetworkFile>> {
+        let path = self.0.join(NETWORK_FILE);
+        Ok(path.exists().then(|| NetworkFile::read(&path)).transpose()?)
+    }
+
+    /// Refuses the file of another network than the node's, and one that may not take the place of the file it trusts.
+    pub(crate) fn admit(&self, network: &NetworkFile) -> Result<()> {
+        if !self.config_file().exists() {
+            return Ok(());
+        }
+        let own: Genesis = read_json(&self.0.join(GENESIS_FILE), NetworkFile::BYTES_MAX, "a genesis")?;
+        if own.hash() != network.genesis().hash() {
+            let (shown, chain) = (self.0.display(), own.chain);
+            return Err(UsageError(format!(
+                "the node in {shown} belongs to another network of the name {chain}; choose another folder with --dir"
+            ))
+            .into());
+        }
+        Ok(self.network()?.map_or(Ok(()), |known| network.may_succeed(&known))?)
+    }
+
+    /// What the configuration says, with what a network file brings that is new here.
+    pub(crate) fn settings(&self, network: &NetworkFile) -> Result<Layers> {
+        let (config, mut brought) = (self.config_file(), network.settings());
+        if !config.exists() {
+            let text = |path: &Path| Value::Text(path.display().to_string());
+            brought.extend([("network.genesis", text(&self.0.join(GENESIS_FILE))), ("node.data_dir", text(&self.0))]);
+        } else if self.network()?.as_ref() == Some(network) {
+            brought.clear();
+        }
+        Ok(self.written()?.text(&config, &compose(&brought)?)?)
+    }
+
+    /// A new node takes the next free ports where none are named and somebody has the usual ones, as another node on this machine does.
+    pub(crate) fn with_free_ports(&self, layers: Layers) -> Result<Layers> {
+        let (config, usual, mut moved) = (self.config_file(), Layers::new().finish()?, Vec::new());
+        let is_open = |key| !config.exists() && layers.origin(key) == Origin::Default;
+        if is_open("p2p.listen")
+            && let Some(free) = usual.p2p.listen.first().and_then(|address| socket_of(address)).and_then(next_free)
+        {
+            moved.push(("p2p.listen", Value::List(vec![format!("/ip4/0.0.0.0/tcp/{}", free.port())])));
+        }
+        if is_open("api.listen")
+            && let Some(free) = next_free(usual.api.listen)
+        {
+            note(format_args!("Port {} is taken: this node's API is at {free}.", usual.api.listen.port()));
+            moved.push(("api.listen", Value::Text(free.to_string())));
+        }
+        Ok(layers.text(&config, &compose(&moved)?)?)
+    }
+
+    /// Makes what is missing and writes what changed. Wherever the process is killed, doing it again completes it.
+    pub(crate) fn write(&self, network: &NetworkFile, settings: &Layers) -> Result<NodeIdentity> {
+        let data = DataDir::open(&self.0)?;
+        let identity = NodeIdentity::load_or_create(&data.keys())?;
+        if !self.config_file().exists() {
+            replace(&self.0.join(GENESIS_FILE), &serde_json::to_vec_pretty(network.genesis())?)?;
+        }
+        // Its owner's comments stay while its values do.
+        let text = settings.to_text()?;
+        if text != self.written()?.to_text()? {
+            replace(&self.config_file(), text.as_bytes())?;
+        }
+        // Last: a file that is known here brings nothing into the configuration any more.
+        if self.network()?.as_ref() != Some(network) {
+            replace(&self.0.join(NETWORK_FILE), network.to_json().as_bytes())?;
+        }
+        Ok(identity)
+    }
+
+    fn written(&self) -> Result<Layers> {
+        let config = self.config_file();
+        Ok(if config.exists() { Layers::new().file(&config)? } else { Layers::new() })
+    }
+}
+
+/// The next free port, unless the usual one is free.
+fn next_free(usual: SocketAddr) -> Option<SocketAddr> {
+    let mut sockets = (usual.port()..usual.port().saturating_add(PORTS)).map(|port| SocketAddr::new(usual.ip(), port));
+    sockets.find(|socket| TcpListener::bind(socket).is_ok()).filter(|free| *free != usual)
+}
