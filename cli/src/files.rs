@@ -1,4 +1,4 @@
-//! Reading files that people make or fetch, and writing them whole.
+//! Reading and writing files that people make or fetch.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -34,11 +34,26 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: 
     serde_json::from_str(&read_text(path, bytes_max)?).with_context(|| format!("{} is not {what}", path.display()))
 }
 
-/// Writes aside and renames: a process that is killed leaves the old file or the new one.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<()> {
-    let aside = path.with_added_extension(std::process::id().to_string());
-    let written = File::create(&aside).and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
-    written.and_then(|()| std::fs::rename(&aside, path)).with_context(|| format!("writing {}", path.display()))
+/// Writes the file that `--out` names; one that is there is never overwritten.
+pub(crate) fn create(path: &Path, text: &str) -> Result<()> {
+    match File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            Err(UsageError(format!("{} exists already; name another file with --out", path.display())).into())
+        }
+        written => written.with_context(|| format!("writing {}", path.display())),
+    }
+}
+
+/// Gives a file a new text, whole or not at all.
+pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
+    let beside = path.with_added_extension("part");
+    let write = || {
+        let mut file = File::create(&beside)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        std::fs::rename(&beside, path)
+    };
+    write().with_context(|| format!("writing {}", path.display()))
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ impl Joined {
     pub(crate) fn announce(&self) -> Result<()> {
         let home = data_home()?;
         std::fs::create_dir_all(&home).with_context(|| format!("making {}", home.display()))?;
-        replace(&home.join(FILE), &serde_json::to_vec_pretty(self)?)
+        replace(&home.join(FILE), &serde_json::to_string_pretty(self)?)
     }
 
     /// Its address while it runs: afterwards a node of another network may have the port.

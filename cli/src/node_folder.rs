@@ -113,16 +113,16 @@ impl NodeFolder {
         let data = DataDir::open(&self.0)?;
         let identity = NodeIdentity::load_or_create(&data.keys())?;
         if !self.config_file().exists() {
-            replace(&self.0.join(GENESIS_FILE), &serde_json::to_vec_pretty(network.genesis())?)?;
+            replace(&self.0.join(GENESIS_FILE), &serde_json::to_string_pretty(network.genesis())?)?;
         }
         // Its owner's comments stay while its values do.
         let text = settings.to_text()?;
         if text != self.written()?.to_text()? {
-            replace(&self.config_file(), text.as_bytes())?;
+            replace(&self.config_file(), &text)?;
         }
         // Last: a file that is known here brings nothing into the configuration any more.
         if self.network()?.as_ref() != Some(network) {
-            replace(&self.0.join(NETWORK_FILE), network.to_json().as_bytes())?;
+            replace(&self.0.join(NETWORK_FILE), &network.to_json())?;
         }
         Ok(identity)
     }
