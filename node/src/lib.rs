@@ -11,6 +11,7 @@ pub mod join;
 pub mod mesh;
 pub mod node;
 pub mod offences;
+pub mod probe;
 pub mod reachability;
 pub mod recovery;
 pub mod sectors;

@@ -36,9 +36,9 @@ use crate::disk::{self, DiskTask};
 use crate::duties::{self, DutyParts};
 use crate::join::{HostProfile, Joined, Registrar};
 use crate::mesh::{AgentReports, MeshParts, MeshService};
-use crate::reachability::{self, Findings};
+use crate::probe::network_name;
 use crate::tasks::{self, TaskParts};
-use crate::{agents, gossip};
+use crate::{agents, gossip, reachability};
 
 /// Why a node did not start, each with what to do.
 #[derive(Debug, thiserror::Error)]
@@ -123,6 +123,7 @@ impl Node {
 
     async fn start_all(config: &Config, progress: Progress) -> Result<Self, NodeError> {
         let genesis = read_genesis(&config.network.genesis)?;
+        let region = config.node.region.parse::<Region>()?;
         let data = open_data(config, &genesis)?;
         let identity = Arc::new(NodeIdentity::load_or_create(&data.keys())?);
         let metrics = Metrics::new()?;
@@ -171,13 +172,15 @@ impl Node {
             member: Arc::clone(&member),
             replay: agents::replay_note(&config.agents),
             grid: grid.clone(),
+            registration_failure: Arc::default(),
             live: LiveDesk::new(stop.clone()),
         });
         watch_disk(&foundation, disk, &metrics, &stop);
         starting.is_over();
-        start_api(listener, state, &stop);
+        start_api(listener, state.clone(), &stop);
         progress(&format!("API at http://{api}, and there a page for a browser"));
-        let me = register(config, store_id, findings, &foundation, &identity, &stop, &progress).await?;
+        let profile = HostProfile { store_id, findings, region, agents: agents::kinds(&config.agents) };
+        let me = register(profile, &foundation, &identity, &stop, &progress, &state).await;
         let groups = foundation.groups(me)?;
         let parts = MemberParts { config, me, identity, groups: &groups, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&foundation, parts)?;
@@ -257,8 +260,7 @@ fn network_config(
     keypair: Keypair,
     store_id: &Hash,
 ) -> Result<mesh30k_p2p::Config, NodeError> {
-    // Two chains of one name must not meet: some digits of the genesis tell them apart.
-    let chain = format!("{}-{}", genesis.chain, genesis.hash().short());
+    let chain = network_name(&genesis.context());
     let mut network = mesh30k_p2p::Config::new(chain, keypair, network_seed(store_id));
     network.listen = addresses("p2p.listen", &config.p2p.listen)?;
     network.bootstrap = addresses("network.bootstrap", &config.network.bootstrap)?;
@@ -283,24 +285,17 @@ fn network_seed(store_id: &Hash) -> u64 {
 
 /// Has the ledger know this node, now and when something of it changes.
 async fn register(
-    config: &Config,
-    store_id: Hash,
-    findings: Findings,
+    profile: HostProfile,
     foundation: &Foundation,
     identity: &Arc<NodeIdentity>,
     stop: &CancellationToken,
     progress: &Progress,
-) -> Result<NodeId, NodeError> {
-    let profile = HostProfile {
-        store_id,
-        findings,
-        region: config.node.region.parse::<Region>()?,
-        agents: agents::kinds(&config.agents),
-    };
+    api: &ApiState,
+) -> NodeId {
     let wanted = profile.agents.len();
     let (ledger, control) = (foundation.ledger.clone(), foundation.control.clone());
     let mut registrar = Registrar::new(ledger, control, Arc::clone(identity), profile);
-    let Joined { node, agents } = registrar.join().await;
+    let Joined { node, agents } = registrar.join(|reason| api.registration_failed(reason)).await;
     progress(&format!("registered as node {node} with {agents} agents"));
     if agents < wanted {
         progress(&format!(
@@ -309,7 +304,7 @@ async fn register(
         ));
     }
     spawn_restarted("registration", (registrar, stop.clone()), |(registrar, stop)| Box::pin(registrar.keep(stop)));
-    Ok(node)
+    node
 }
 
 struct MemberParts<'a> {

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use mesh30k_api::status::{DiskRow, ProtocolRow, Status};
+use mesh30k_api::status::{DiskRow, ProtocolRow, Reachability, Status};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_ledger_service::LedgerHandle;
@@ -54,9 +54,12 @@ pub(super) fn look(state: &ApiState) -> Status {
         chain: context.chain.to_string(),
         genesis: context.genesis,
         node,
+        registration_failure: state.registration_failure(),
         peer_id: control.local_peer_id().to_string(),
         role: if chain.is_validator { "validator" } else { "observer" }.to_owned(),
         peers: control.peers().len(),
+        reachability: reachability(state),
+        nat: state.finding().and_then(|finding| finding.nat),
         final_height: chain.tip.height,
         final_time: chain.tip.time,
         clock: TimeMs(clock::wall_ms()),
@@ -74,6 +77,15 @@ pub(super) fn look(state: &ApiState) -> Status {
         // Before the node is registered, or when state can't be read, other fields say why.
         freezes: in_force(state).unwrap_or_default(),
         peak_rss_kib: peak_rss_kib(),
+    }
+}
+
+fn reachability(state: &ApiState) -> Reachability {
+    match state.finding() {
+        None => Reachability::Unknown,
+        Some(finding) if !finding.addresses.is_empty() => Reachability::Direct,
+        Some(_) if state.control().is_listening_at_relay() => Reachability::Relayed,
+        Some(_) => Reachability::Outbound,
     }
 }
 

@@ -7,6 +7,7 @@ mod chaos;
 mod edges;
 mod fixtures;
 mod founding;
+mod join;
 mod market;
 mod netns;
 mod operations;

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::checkpoint::Checkpoint;
+use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::TimeMs;
 use serde::{Deserialize, Serialize};
 
@@ -14,8 +16,6 @@ use super::error::NetworkFileError;
 pub(super) const ADDRESSES_MAX: usize = 64;
 /// A clock that is so far behind the founders' is not told to wait.
 const CLOCK_SKEW_MS: u64 = 60_000;
-/// The newest protocol version that this program speaks.
-const PROTOCOL_SPOKEN: u64 = 1;
 
 /// The signed part of a network file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,11 +59,11 @@ impl NetworkDescription {
         Self {
             edition: 1,
             starts: genesis.time,
+            protocol: genesis.parameters.get(Parameter::ProtocolVersion),
             genesis,
             founders: BTreeMap::new(),
             bootstrap,
             checkpoint: None,
-            protocol: 1,
             ends: None,
             successor: None,
             pages: BTreeMap::new(),
@@ -86,8 +86,8 @@ impl NetworkDescription {
         if now.plus_ms(CLOCK_SKEW_MS) < self.starts {
             return Err(NetworkFileError::NotStarted { at: self.starts, now });
         }
-        if self.protocol > PROTOCOL_SPOKEN {
-            return Err(NetworkFileError::Protocol { needed: self.protocol, spoken: PROTOCOL_SPOKEN });
+        if self.protocol > NEWEST_VERSION {
+            return Err(NetworkFileError::Protocol { needed: self.protocol, spoken: NEWEST_VERSION });
         }
         Ok(())
     }
