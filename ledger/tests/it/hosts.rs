@@ -197,3 +197,14 @@ fn only_who_was_dialled_by_a_validator_votes() {
     world.must(&key(4), at(&[]));
     assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(5)]);
 }
+
+#[test]
+fn a_host_that_moves_every_day_serves_all_the_same() {
+    let mut world = world();
+    for n in 0..=PROVEN_DAYS {
+        let addresses = vec![format!("/ip4/192.0.2.{n}/tcp/7430")];
+        world.must(&key(5), Operation::ChangeAddresses(ChangeAddresses { addresses }));
+        day(&mut world, &[]);
+    }
+    assert!(node(&world, 5).unwrap().service.is_proven());
+}

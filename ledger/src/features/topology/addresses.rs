@@ -39,7 +39,10 @@ impl ChangeAddresses {
         }
         record.addresses.clone_from(&self.addresses);
         record.service.is_reachable = is_reachable;
-        service::came_back(working, &mut record, period_of(working.now))?;
+        // The day of a return is none of service, and many a home has another address each day.
+        if record.service.is_away() {
+            service::came_back(working, &mut record, period_of(working.now))?;
+        }
         working.write(NodeRecord::key(node), &record);
         if !is_reachable && record.voter_seats > 0 {
             voters::replace(working, node)?;

@@ -76,11 +76,11 @@ impl Auditor {
                     listing.words.clear();
                 }
             }
-            _ => self.bought(tx, id),
+            _ => self.order_moved(tx, id),
         }
     }
 
-    fn bought(&mut self, tx: &Transaction, id: TxId) {
+    fn order_moved(&mut self, tx: &Transaction, id: TxId) {
         let who = tx.account;
         match &tx.op {
             Operation::PlaceOrder(op) => {
