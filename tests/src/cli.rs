@@ -93,6 +93,17 @@ impl Shell {
         Answer { code: status.code(), stdout: read(&out), stderr: read(&err) }
     }
 
+    /// Runs a command whose words hold no spaces, and gives what it printed.
+    ///
+    /// # Panics
+    /// When it fails.
+    #[track_caller]
+    pub fn does(&self, command: &str) -> String {
+        let answer = self.run(&command.split(' ').collect::<Vec<_>>());
+        assert_eq!(answer.code, Some(0), "{command}: {answer:?}");
+        answer.stdout
+    }
+
     /// Starts `mesh30k arguments..` as in another terminal; one at a time.
     #[must_use]
     pub fn start(&self, arguments: &[&str]) -> Background {
@@ -122,6 +133,17 @@ pub struct Background {
 }
 
 impl Background {
+    /// What it has printed so far, then its log.
+    #[must_use]
+    pub fn said(&self) -> String {
+        format!("{}\n{}", read(&self.out), read(&self.err))
+    }
+
+    /// Sends it a signal.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("own child");
+    }
+
     /// Waits until it has printed these words, however they are broken into lines.
     ///
     /// # Panics
@@ -129,8 +151,7 @@ impl Background {
     #[track_caller]
     pub fn wait_for(&self, words: &str) {
         wait_until(&format!("it says `{words}`"), COMMAND_MAX, || {
-            let said = read(&self.out);
-            if unwrapped(&said).contains(words) { Ok(()) } else { Err(format!("{said}\n{}", read(&self.err))) }
+            if unwrapped(&read(&self.out)).contains(words) { Ok(()) } else { Err(self.said()) }
         });
     }
 
@@ -140,7 +161,7 @@ impl Background {
     /// When it does not end.
     #[track_caller]
     pub fn interrupt(mut self) -> Answer {
-        kill_process(Pid::from_child(&self.child), Signal::INT).expect("own child");
+        self.signal(Signal::INT);
         let ended = || self.child.try_wait().expect("own child").ok_or_else(|| read(&self.err));
         let code = wait_until("it ends on Ctrl-C", COMMAND_MAX, ended).code();
         Answer { code, stdout: read(&self.out), stderr: read(&self.err) }

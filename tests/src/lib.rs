@@ -5,6 +5,7 @@ pub mod browser;
 pub mod chain;
 pub mod cli;
 pub mod history;
+pub mod internet;
 pub mod load;
 pub mod mesh;
 pub mod program;

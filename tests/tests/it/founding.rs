@@ -30,9 +30,7 @@ impl Person {
 
     #[track_caller]
     fn does(&self, command: &str) -> String {
-        let answer = self.shell.run(&command.split(' ').collect::<Vec<_>>());
-        assert_eq!(answer.code, Some(0), "{command}: {answer:?}");
-        answer.stdout
+        self.shell.does(command)
     }
 
     #[track_caller]

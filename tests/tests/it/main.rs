@@ -7,6 +7,7 @@ mod chaos;
 mod edges;
 mod fixtures;
 mod founding;
+mod homes;
 mod join;
 mod market;
 mod netns;
