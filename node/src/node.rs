@@ -240,7 +240,10 @@ fn watch_disk(foundation: &Foundation, disk: DiskHandle, metrics: &Metrics, stop
 }
 
 pub(crate) fn read_genesis(path: &Path) -> Result<Genesis, NodeError> {
-    let read = || serde_json::from_slice(&std::fs::read(path)?).map_err(std::io::Error::from);
+    let read = || {
+        let text = std::fs::read_to_string(path)?;
+        serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(std::io::Error::from)
+    };
     read().map_err(|source| NodeError::Genesis { path: path.to_owned(), source })
 }
 

@@ -28,10 +28,11 @@ impl FakeNode {
                 let (path, body) = read(&stream);
                 let answer = answers.iter().find(|(begins, _)| path.starts_with(begins)).map(|(_, answer)| answer);
                 let refusal = json!({"type": "no", "title": "No", "status": 422, "detail": format!("no {path} here")});
-                write(stream, if answer.is_some() { "200 OK" } else { "422 No" }, answer.unwrap_or(&refusal));
+                // First: who has the answer may look at once.
                 if remember.try_send((path, body)).is_err() {
                     return;
                 }
+                write(stream, if answer.is_some() { "200 OK" } else { "422 No" }, answer.unwrap_or(&refusal));
             }
         });
         Self { api, asked }

@@ -190,11 +190,13 @@ impl World {
     /// These nodes tell the ledger that another one was away yesterday; everybody hears of it.
     pub(super) fn say_away(&self, voters: &[u64], away: NodeId, nodes: &[TestNode]) {
         let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
-        let period = period_of(TimeMs(wall_ms())) - 1;
+        // All speak on one day, though midnight may pass meanwhile.
+        let today = period_of(TimeMs(wall_ms()));
+        let (period, at_ms) = (today - 1, wall_ms().min((today + 1) * PERIOD_MS - 1_000));
         for voter in voters {
             let op = Operation::Anchor(Anchor { sector: SectorId(0), period, heads, away: [away].into() });
             let signed = self.transaction(&key(*voter), op, 1).sign(&[&key(*voter)]);
-            self.ledger.execute(vec![signed]);
+            self.ledger.execute_at(at_ms, vec![signed]);
         }
         for node in nodes {
             node.roster.store(self.ledger.read(|state| Roster::read(state).unwrap()));
@@ -255,6 +257,13 @@ fn genesis(nodes: u64) -> Genesis {
         supply_cap: Uftns::ftns(1_000_000),
         offices: Vec::new(),
     }
+}
+
+#[test]
+fn a_genesis_that_was_saved_on_windows_is_read() {
+    let (genesis, file) = (genesis(1), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(file.path(), format!("\u{feff}{}\r\n", serde_json::to_string(&genesis).unwrap())).unwrap();
+    assert_eq!(crate::node::read_genesis(file.path()).unwrap().hash(), genesis.hash());
 }
 
 /// One running node.

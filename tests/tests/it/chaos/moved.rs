@@ -1,8 +1,8 @@
 //! All validators move to new addresses; the ledger knows them there, so that nobody hangs on the one who was named to begin with.
 
 use std::fs;
-use std::net::TcpListener;
 
+use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::wait_until;
 
@@ -15,12 +15,11 @@ fn validators_that_moved_find_each_other_without_the_one_they_began_with() {
         mesh.api(2).account(&account).map(|row| row.next_nonce)
     };
     let before: Vec<u64> = numbers.iter().map(|number| nonce(&mesh, *number).unwrap()).collect();
+    // While the nodes hold their old ports, so that the new ones differ.
+    let mut free = Ports::default();
+    let ports: Vec<u16> = numbers.iter().map(|_| free.free().unwrap()).collect();
     numbers.iter().for_each(|number| mesh.kill(*number));
 
-    // All bound at once, so that they differ.
-    let free: Vec<TcpListener> = numbers.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let ports: Vec<u16> = free.iter().map(|socket| socket.local_addr().unwrap().port()).collect();
-    drop(free);
     let first =
         mesh.node(1).address.replace(&format!("/tcp/{}/", mesh.node(1).p2p_port), &format!("/tcp/{}/", ports[0]));
     for (number, port) in numbers.iter().zip(&ports) {
