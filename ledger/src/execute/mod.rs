@@ -7,7 +7,7 @@ mod preflight;
 
 pub use due::MAX_DUE_PER_BLOCK;
 pub use oracle::{SignatureOracle, Zip215};
-pub use preflight::{Assessment, Selection, Urgency, assess, check, count_signed, invalid_signatures, select};
+pub use preflight::{Assessment, Selection, Urgency, assess, check, count_signed, invalid_signatures, select, urgency};
 
 use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::DividendRecord;

@@ -10,7 +10,7 @@ use crate::operation::Operation;
 use crate::rejection::Rejection;
 use crate::state::{StateError, StateRead};
 use crate::transaction::{Digester, Digests, SignedTransaction};
-use crate::types::{AccountId, Hash, TimeMs, TxId, Uftns};
+use crate::types::{AccountId, Hash, TimeMs, Uftns};
 use crate::working::{Call, Stop, Working};
 
 /// What a proposer takes and what it leaves.
@@ -57,6 +57,19 @@ pub enum Urgency {
     Order,
 }
 
+impl Urgency {
+    /// That of an operation, if it would be carried out.
+    #[must_use]
+    pub const fn claimed_by(op: &Operation) -> Self {
+        match op {
+            Operation::Freeze(_) | Operation::Thaw(_) => Self::Order,
+            Operation::ProveEquivocation(_) => Self::Evidence,
+            Operation::Vote(_) => Self::Vote,
+            _ => Self::None,
+        }
+    }
+}
+
 /// What a pool has to know of a transaction that the ledger takes, now or once the earlier ones of its account are ordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assessment {
@@ -70,6 +83,7 @@ pub struct Assessment {
     pub fee: Uftns,
     /// Its encoded length.
     pub bytes: usize,
+    /// None, until [`urgency`] was asked.
     pub urgency: Urgency,
 }
 
@@ -88,7 +102,7 @@ pub fn assess(
     // Receivers are looked at by nobody yet.
     working.fetch(all.iter().flat_map(|signed| iter::once(signed.tx.account).chain(signed.tx.sponsor)))?;
     let mut digester = Digester::new();
-    let assessed = |signed: &SignedTransaction| match assess_one(&mut working, signed, &digester.digests(signed)) {
+    let assessed = |signed: &SignedTransaction| match assess_one(&working, signed, &digester.digests(signed)) {
         Ok(assessment) => Ok(Ok(assessment)),
         Err(Stop::Rejected(rejection)) => Ok(Err(rejection)),
         Err(Stop::State(error)) => Err(error),
@@ -96,7 +110,7 @@ pub fn assess(
     all.iter().map(assessed).collect()
 }
 
-fn assess_one(working: &mut Working<'_>, signed: &SignedTransaction, digests: &Digests) -> Result<Assessment, Stop> {
+fn assess_one(working: &Working<'_>, signed: &SignedTransaction, digests: &Digests) -> Result<Assessment, Stop> {
     envelope::check_size(signed, digests.bytes)?;
     let tx = &signed.tx;
     match envelope::authorize(working, signed) {
@@ -107,24 +121,22 @@ fn assess_one(working: &mut Working<'_>, signed: &SignedTransaction, digests: &D
     envelope::not_frozen(working, &tx.op)?;
     let (fee, balance) = envelope::check_fee(working, signed)?;
     let next_nonce = working.look(&tx.account)?.map_or(0, |account| account.nonce);
-    let urgency = urgency(working, signed, digests.id)?;
     let payer = tx.sponsor.unwrap_or(tx.account);
-    Ok(Assessment { next_nonce, payer, balance, fee, bytes: digests.bytes, urgency })
+    Ok(Assessment { next_nonce, payer, balance, fee, bytes: digests.bytes, urgency: Urgency::None })
 }
 
-/// Only what would be carried out is urgent: else anybody could call anything a vote.
-fn urgency(working: &mut Working<'_>, signed: &SignedTransaction, id: TxId) -> Result<Urgency, StateError> {
-    let tx = &signed.tx;
-    let urgency = match &tx.op {
-        Operation::Freeze(_) | Operation::Thaw(_) => Urgency::Order,
-        Operation::ProveEquivocation(_) => Urgency::Evidence,
-        Operation::Vote(_) => Urgency::Vote,
-        _ => return Ok(Urgency::None),
-    };
-    let call = Call { account: tx.account, id, sponsor: tx.sponsor, signatures: &signed.signatures };
-    let applied = tx.op.apply(working, &call);
-    working.abort();
-    match applied {
+/// Only what would be carried out is urgent: else anybody could call anything a vote. Finding out costs as much as carrying it out, so ask
+/// once the signatures hold.
+///
+/// # Errors
+/// State that cannot be read.
+pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -> Result<Urgency, StateError> {
+    let (tx, urgency) = (&signed.tx, Urgency::claimed_by(&signed.tx.op));
+    if urgency == Urgency::None {
+        return Ok(urgency);
+    }
+    let call = Call { account: tx.account, id: signed.id(), sponsor: tx.sponsor, signatures: &signed.signatures };
+    match tx.op.apply(&mut open(state, now)?, &call) {
         Ok(_) => Ok(urgency),
         Err(Stop::Rejected(_)) => Ok(Urgency::None),
         Err(Stop::State(error)) => Err(error),

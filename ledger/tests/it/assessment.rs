@@ -1,7 +1,7 @@
 //! What a pool is told of a transaction before it keeps it.
 
 use crate::common::{World, alice, bob, id_of, key, operator, register};
-use mesh30k_ledger::execute::{Assessment, Urgency, Zip215, assess, count_signed};
+use mesh30k_ledger::execute::{Assessment, Urgency, Zip215, assess, count_signed, urgency};
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Freeze, Operation, Propose, Transfer, Vote};
@@ -51,7 +51,11 @@ fn a_sponsored_registration_waits_for_nothing() {
 #[test]
 fn only_what_would_be_carried_out_is_urgent() {
     let mut world = World::new();
-    let urgency = |world: &World, from: &SecretKey, op| assessed(world, world.signed(from, op)).unwrap().urgency;
+    let urgency = |world: &World, from: &SecretKey, op| {
+        let signed = world.signed(from, op);
+        assert_eq!(assessed(world, signed.clone()).unwrap().urgency, Urgency::None, "not before its signatures hold");
+        urgency(&world.state, world.now().plus_ms(1), &signed).unwrap()
+    };
     let freeze =
         Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until: world.now().plus_ms(60_000) });
     assert_eq!(urgency(&world, &operator(), freeze.clone()), Urgency::Order);

@@ -22,6 +22,8 @@ const POOL_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 pub(crate) const ACCOUNT_TRANSACTIONS_MAX: usize = 2_000;
 /// So many more where they are urgent.
 const ACCOUNT_URGENT_MAX: usize = 64;
+/// Votes that pass before payments, at most, and as much evidence: anybody can make them, so that more of them bid like the rest.
+const POOL_URGENT_MAX: usize = POOL_TRANSACTIONS_MAX / 8;
 /// And at most one in so many of the places and bytes that are left, so that a few accounts never fill the pool.
 const LEFT_PLACES_PART: usize = 8;
 /// Of one account, at most, that is sent again at a time.
@@ -36,6 +38,7 @@ type Turn = (Reverse<Urgency>, u64);
 #[derive(Clone, Copy, Debug, Default)]
 struct Payer {
     waiting: usize,
+    urgent: usize,
     bytes: usize,
     fees: Uftns,
 }
@@ -50,6 +53,8 @@ pub struct Mempool {
     /// Accounts by what their last transaction is worth, the least first.
     worths: BTreeSet<(Worth, AccountId)>,
     payers: BTreeMap<AccountId, Payer>,
+    /// How many wait of each urgency.
+    urgencies: BTreeMap<Urgency, usize>,
     ids: BTreeSet<TxId>,
     bytes: usize,
     expiries: BTreeSet<(TimeMs, AccountId, u64)>,
@@ -75,8 +80,9 @@ impl Mempool {
         if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
             return if waiting.id == id { Ok(false) } else { Err(PoolRefusal::NonceTaken { nonce }) };
         }
-        self.check(now, &signed, assessment)?;
-        let Assessment { next_nonce, payer, balance, fee, bytes, urgency } = *assessment;
+        let assessment = Assessment { urgency: self.granted_urgency(assessment), ..*assessment };
+        self.check(now, &signed, &assessment)?;
+        let Assessment { next_nonce, payer, balance, fee, bytes, urgency } = assessment;
         // What a payer has is spread over everything it wants to have waiting: nobody outbids others with the same money twice.
         let wanted = self.payers.get(&payer).map_or(0, |payer| payer.waiting as u64).saturating_add(1);
         let most = signed.tx.fee_limit.0.min(balance.0.checked_div(wanted).unwrap_or(0));
@@ -91,7 +97,10 @@ impl Mempool {
         self.ids.insert(id);
         self.bytes = self.bytes.saturating_add(bytes);
         self.expiries.insert((signed.tx.valid_until, account, nonce));
+        let alike = self.urgencies.entry(urgency).or_default();
+        *alike = alike.saturating_add(1);
         let paid = self.payers.entry(payer).or_default();
+        paid.urgent = paid.urgent.saturating_add(usize::from(urgency > Urgency::None));
         paid.waiting = paid.waiting.saturating_add(1);
         paid.bytes = paid.bytes.saturating_add(bytes);
         paid.fees = Uftns(paid.fees.0.saturating_add(fee.0));
@@ -104,6 +113,13 @@ impl Mempool {
         Ok(true)
     }
 
+    /// Its urgency, while its payer and its kind have not used up their places. The operators' orders always have one.
+    fn granted_urgency(&self, Assessment { payer, urgency, .. }: &Assessment) -> Urgency {
+        let has_place = self.payers.get(payer).is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX)
+            && self.urgencies.get(urgency).is_none_or(|alike| *alike < POOL_URGENT_MAX);
+        if has_place || *urgency == Urgency::Order { *urgency } else { Urgency::None }
+    }
+
     /// Whether it can be ordered and paid for soon, and its payer has a place left.
     fn check(&self, now: TimeMs, signed: &SignedTransaction, assessment: &Assessment) -> Result<(), PoolRefusal> {
         let Assessment { next_nonce: next, payer, balance, fee, bytes, urgency } = *assessment;
@@ -111,7 +127,7 @@ impl Mempool {
         if valid_ms > VALIDITY_MAX_MS {
             return Err(PoolRefusal::ValidTooLong { hours: valid_ms.div_ceil(3_600_000) });
         }
-        let Payer { waiting, bytes: kept, fees } = self.payers.get(&payer).copied().unwrap_or_default();
+        let Payer { waiting, bytes: kept, fees, .. } = self.payers.get(&payer).copied().unwrap_or_default();
         let is_urgent = urgency > Urgency::None;
         let places = POOL_TRANSACTIONS_MAX.saturating_sub(self.ids.len()).div_ceil(LEFT_PLACES_PART);
         let room = POOL_BYTES_MAX.saturating_sub(self.bytes).div_ceil(LEFT_PLACES_PART);
@@ -130,7 +146,7 @@ impl Mempool {
             return Err(PoolRefusal::NonceTooFar { nonce, next });
         }
         let fees = Uftns(fees.0.saturating_add(fee.0));
-        if !is_urgent && fees > balance {
+        if urgency < Urgency::Order && fees > balance {
             return Err(PoolRefusal::Unaffordable { waiting, fees, balance });
         }
         Ok(())
@@ -323,12 +339,14 @@ impl Mempool {
             }
             self.accounts.remove(account);
         }
-        for Waiting { id, signed, payer, fee, bytes, .. } in gone {
+        for Waiting { id, signed, payer, fee, bytes, urgency, .. } in gone {
+            self.urgencies.entry(urgency).and_modify(|alike| *alike = alike.saturating_sub(1));
             self.ids.remove(&id);
             self.bytes = self.bytes.saturating_sub(bytes);
             self.expiries.remove(&(signed.tx.valid_until, *account, signed.tx.nonce));
             let Some(paid) = self.payers.get_mut(&payer) else { continue };
             paid.waiting = paid.waiting.saturating_sub(1);
+            paid.urgent = paid.urgent.saturating_sub(usize::from(urgency > Urgency::None));
             paid.bytes = paid.bytes.saturating_sub(bytes);
             paid.fees = Uftns(paid.fees.0.saturating_sub(fee.0));
             if paid.waiting == 0 {

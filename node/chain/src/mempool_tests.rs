@@ -175,6 +175,25 @@ fn what_is_urgent_finds_room_in_a_full_pool_and_is_ordered_first() {
 }
 
 #[test]
+fn votes_are_paid_for_and_leave_most_places_to_payments() {
+    let votes = |pool: &mut Mempool, voter: u64, balance| {
+        let is_taken = |nonce: &u64| {
+            let signed = payment(POOL_TRANSACTIONS_MAX as u64 + voter, *nonce, 15);
+            let assessment = Assessment { urgency: Urgency::Vote, balance, ..assessment(&signed) };
+            pool.insert(TimeMs(0), signed.id(), signed, &assessment).is_ok()
+        };
+        (0..).take_while(is_taken).count()
+    };
+    let mut pool = full_pool();
+    assert_eq!(votes(&mut pool, 0, Uftns(44)), 2, "it has the fees of two");
+    assert_eq!(votes(&mut pool, 1, Uftns::ftns(1)), ACCOUNT_URGENT_MAX);
+    let others: usize = (2..100).map(|voter| votes(&mut pool, voter, Uftns::ftns(1))).sum();
+    assert_eq!(2 + ACCOUNT_URGENT_MAX + others, POOL_URGENT_MAX);
+    pool.expire(TimeMs(10));
+    assert!(pool.urgencies.values().all(|alike| *alike == 0), "their places are free again");
+}
+
+#[test]
 fn large_ones_are_bounded_by_their_bytes() {
     let mut pool = Mempool::default();
     let mut large = |owner, nonce, fee_limit| {

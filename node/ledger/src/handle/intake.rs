@@ -1,8 +1,8 @@
 //! Transactions on their way in: looked at together, kept, and handed on.
 
 use mesh30k_chain::PoolRefusal;
-use mesh30k_ledger::execute::{Assessment, assess, count_signed, invalid_signatures};
 use mesh30k_ledger::features::upgrades::Outdated;
+use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -142,6 +142,14 @@ impl LedgerHandle {
         for (at, error) in places.into_iter().zip(errors) {
             if let (Some(verdict), Some(error)) = (verdicts.get_mut(at), error) {
                 *verdict = Err(error);
+            }
+        }
+        for (signed, verdict) in batch.iter().zip(&mut verdicts) {
+            if let Ok(Some(assessment)) = verdict
+                && Urgency::claimed_by(&signed.tx.op) > Urgency::None
+            {
+                // A look at the state for each: a commit waits for one of them, not for the batch.
+                assessment.urgency = self.read(|state| urgency(state, now, signed))?;
             }
         }
         Ok(verdicts)
