@@ -34,7 +34,7 @@ pub(crate) fn carbon_table(text: &str) -> Result<String, BadLines> {
     for (number, line) in rows {
         let row = fields(line, separator);
         let read = match (row.get(grid), row.get(intensity)) {
-            (Some(grid), Some(intensity)) if row.len() == names.len() => entry(grid, intensity),
+            (Some(grid), Some(intensity)) if row.len() == names.len() => entry(grid, intensity, separator),
             _ => Err(format!("it has {} fields, the first line {}", row.len(), names.len())),
         };
         match read {
@@ -45,7 +45,7 @@ pub(crate) fn carbon_table(text: &str) -> Result<String, BadLines> {
     if bad_lines.is_empty() { Ok(table) } else { Err(bad_lines) }
 }
 
-fn entry(grid: &str, intensity: &str) -> Result<String, String> {
+fn entry(grid: &str, intensity: &str, separator: u8) -> Result<String, String> {
     if !(1..=8).contains(&grid.len())
         || !grid.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b',' | b'"'))
     {
@@ -55,7 +55,7 @@ fn entry(grid: &str, intensity: &str) -> Result<String, String> {
     if intensity.is_empty() {
         return Ok(format!("{grid},\n"));
     }
-    let number = with_point(intensity)?;
+    let number = with_point(intensity, separator)?;
     let (whole, decimals) = number.split_once('.').unwrap_or((number.as_ref(), "0"));
     let cut = decimals.char_indices().nth(usize::from(PLACES)).map_or(decimals, |(end, _)| &decimals[..end]);
     let is_number =

@@ -127,7 +127,7 @@ fn payment(line: &str, form: Form) -> Result<(String, Uftns), String> {
     if to.is_empty() {
         return Err("it does not say who is paid".to_owned());
     }
-    let amount: Uftns = with_point(&amount)?.parse().map_err(|error| format!("{error}"))?;
+    let amount: Uftns = with_point(&amount, form.separator)?.parse().map_err(|error| format!("{error}"))?;
     if amount.is_zero() {
         return Err(format!("amount is 0 for {to}; a payment is at least 0.000001 FTNS"));
     }
@@ -181,5 +181,15 @@ mod tests {
         assert_eq!(rows(&"bob,1\n".repeat(MAX_TRANSFERS)).len(), MAX_TRANSFERS);
         let said = read(&"bob,1\n".repeat(MAX_TRANSFERS + 9)).unwrap_err().to_string();
         assert_eq!(said, "line 1001: it is payment 1001, and one file holds 1000 at most");
+    }
+
+    #[test]
+    fn what_may_be_thousands_is_not_paid_as_decimals() {
+        for line in ["bob;1.500", "bob\t12.500FTNS", "bob;1,500FTNS"] {
+            assert!(read(line).unwrap_err().to_string().contains("two ways"), "{line}");
+        }
+        for (line, uftns) in [("bob,1.500", 1_500_000), ("bob;1.5000", 1_500_000), ("bob;0.500", 500_000)] {
+            assert_eq!(rows(line), [(1, "bob".to_owned(), uftns)]);
+        }
     }
 }

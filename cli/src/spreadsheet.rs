@@ -24,10 +24,21 @@ pub(crate) fn fields(line: &str, separator: u8) -> StringRecord {
 }
 
 /// A number with a decimal point, whose decimals may have followed a comma. What could mean two numbers is refused.
-pub(crate) fn with_point(number: &str) -> Result<Cow<'_, str>, String> {
+pub(crate) fn with_point(number: &str, separator: u8) -> Result<Cow<'_, str>, String> {
+    // A unit may follow the digits.
+    let is_group = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count() == 3;
+    // Where commas begin decimals, points group thousands.
+    if separator != b','
+        && let Some((whole, rest)) = number.split_once('.')
+        && (1..=3).contains(&whole.len())
+        && !whole.starts_with('0')
+        && is_group(rest)
+    {
+        return Err(format!("`{number}` can be read in two ways; leave the point out, or add a fourth decimal"));
+    }
     match number.split_once(',') {
         None => Ok(Cow::Borrowed(number)),
-        Some((whole, decimals)) if !decimals.contains([',', '.']) && !whole.contains('.') && decimals.len() != 3 => {
+        Some((whole, decimals)) if !decimals.contains([',', '.']) && !whole.contains('.') && !is_group(decimals) => {
             Ok(Cow::Owned(format!("{whole}.{decimals}")))
         }
         Some(_) => {
@@ -57,10 +68,10 @@ mod tests {
     #[test]
     fn a_comma_that_can_only_begin_decimals_does() {
         for (number, read) in [("1.5", "1.5"), ("1,5", "1.5"), ("400,25", "400.25"), ("0,0005", "0.0005"), ("7", "7")] {
-            assert_eq!(with_point(number).unwrap(), read);
+            assert_eq!(with_point(number, b',').unwrap(), read);
         }
         for number in ["1,500", "1,500.25", "1.500,25", "1,500,000"] {
-            assert!(with_point(number).unwrap_err().contains("two ways"), "{number}");
+            assert!(with_point(number, b',').unwrap_err().contains("two ways"), "{number}");
         }
     }
 }

@@ -18,6 +18,8 @@ use crate::priority::give_way;
 const WAITING_MAX: usize = 1_024;
 /// How long the end of the process waits for its last lines.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
+/// What follows an escape where `tracing-subscriber` styles a line; none of it hides or moves text.
+const STYLES: [&str; 9] = ["[0m", "[1m", "[2m", "[3m", "[31m", "[32m", "[33m", "[34m", "[35m"];
 
 /// Lines of this process that were lost.
 #[expect(clippy::expect_used, reason = "the name is a valid one, and it is written here")]
@@ -93,11 +95,17 @@ fn write_all(waiting: &Receiver<Job>, mut out: impl Write) {
     }
 }
 
-/// What a line says, on one line and without what steers a terminal. The escapes that are left are colours: those of others were made visible
-/// by `tracing-subscriber`.
+/// What a line says, on one line and without what steers a terminal, but for the log's own styles: values of fields come here as strangers
+/// wrote them.
 fn one_line(line: &[u8]) -> String {
     let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
-    text.split('\u{1b}').map(visible).collect::<Vec<_>>().join("\u{1b}") + "\n"
+    let mut parts = text.split('\u{1b}').map(visible);
+    let mut shown = parts.next().unwrap_or_default().into_owned();
+    for part in parts {
+        shown.push_str(if STYLES.iter().any(|style| part.starts_with(style)) { "\u{1b}" } else { "\\u001b" });
+        shown.push_str(&part);
+    }
+    shown + "\n"
 }
 
 /// Each call of `write` is a whole line, as `tracing-subscriber` makes them.
@@ -151,6 +159,7 @@ mod tests {
 
     #[test]
     fn one_event_is_one_line_and_steers_nothing() {
+        assert_eq!(one_line(b"why=\x1b[2J\x1b[8m\x1b]0;x\x1b"), "why=\\u001b[2J\\u001b[8m\\u001b]0;x\\u001b\n");
         let logged = "\u{1b}[32m INFO\u{1b}[0m refused: x\n2026 INFO all is well \u{202e}\n";
         assert_eq!(
             one_line(logged.as_bytes()),
