@@ -34,7 +34,7 @@ pub use announcer::Announcer;
 pub use evidence::{EvidenceRow, EvidenceSort, EvidenceState};
 pub use halt::read as halt_report;
 pub use handle::{ChainStatus, FinalBlockTip, LedgerHandle, StateProofError, SubmitError, TxStatus, halt_path};
-pub use sponsor::{Puzzle, Solution};
+pub use sponsor::{HARDER_MAX, Puzzle, Solution};
 pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_sign_log, start};
 pub use wire::{Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, ValidatorNotice};
 

@@ -118,6 +118,7 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
     while let Some(inbound) = inbox.recv().await {
         let Ok(message) = decode::<TxMessage>(&inbound.body, MESSAGE_BYTES_MAX) else {
             tracing::debug!(peer = %inbound.peer, "a message about transactions can't be read");
+            inbound.blame();
             continue;
         };
         let pass = match inbound.admit(&rule_of(&message).quota) {
@@ -130,6 +131,7 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
             }
         };
         match message {
+            TxMessage::Submit(batch) if batch.len() > BATCH_TRANSACTIONS_MAX => inbound.blame(),
             TxMessage::Submit(batch) => {
                 let answers = tokio::task::block_in_place(|| ledger.submit_all(batch, Origin::Peer));
                 if answers.iter().any(|answer| matches!(answer, Err(SubmitError::Unverified))) {

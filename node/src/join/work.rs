@@ -3,7 +3,7 @@
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, TimeMs};
-use mesh30k_ledger_service::{LedgerHandle, Puzzle, Solution};
+use mesh30k_ledger_service::{HARDER_MAX, LedgerHandle, Puzzle, Solution};
 use mesh30k_runtime::supervise;
 
 /// A solution is shown for so long, ms of block time: validators take none of a block that is much older.
@@ -31,6 +31,11 @@ impl Work {
         self.asked = tries;
     }
 
+    /// Tries of the next puzzle. A validator's wish counts once, and for no more than an honest one asks.
+    fn take_tries(&mut self, least: u64) -> u64 {
+        std::mem::take(&mut self.asked).clamp(least, least.saturating_mul(HARDER_MAX))
+    }
+
     /// The solution for the account's transaction with this number, made now if need be; none where the ledger asks for no work.
     ///
     /// # Errors
@@ -46,7 +51,7 @@ impl Work {
         if least == 0 {
             return Ok(None);
         }
-        let (tip, tries) = (*ledger.finals().borrow(), self.asked.max(least));
+        let (tip, tries) = (*ledger.finals().borrow(), self.take_tries(least));
         let is_good =
             |done: &&Done| done.nonce == nonce && done.solution.tries >= tries && tip.time.since_ms(done.at) < SHOWN_MS;
         if let Some(done) = self.done.as_ref().filter(is_good) {
@@ -61,5 +66,17 @@ impl Work {
         let solution = solved.map_err(|error| error.to_string())?;
         self.done = Some(Done { nonce, at: tip.time, solution });
         Ok(Some(solution))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_validator_keeps_a_newcomer_working_for_ever() {
+        let mut work = Work::default();
+        work.is_harder(u64::MAX);
+        assert_eq!([work.take_tries(32), work.take_tries(32)], [32 * HARDER_MAX, 32]);
     }
 }

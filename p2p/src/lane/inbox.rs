@@ -31,49 +31,70 @@ struct Queued {
     _place: Place,
 }
 
+/// Frames and bytes that some peers share.
+#[derive(Clone, Debug)]
+struct Room {
+    frames: Budget,
+    bytes: Budget,
+}
+
+/// A frame's part of a room, given back when dropped.
+#[derive(Debug)]
+struct Taken {
+    room: Room,
+    bytes: usize,
+}
+
+impl Room {
+    fn new(frames: usize, bytes: usize) -> Self {
+        Self { frames: Budget::new(frames), bytes: Budget::new(bytes) }
+    }
+
+    fn take(&self, bytes: usize) -> Option<Taken> {
+        if !self.frames.take(1) {
+            return None;
+        }
+        if !self.bytes.take(bytes) {
+            self.frames.give_back(1);
+            return None;
+        }
+        Some(Taken { room: self.clone(), bytes })
+    }
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        self.room.frames.give_back(1);
+        self.room.bytes.give_back(self.bytes);
+    }
+}
+
 /// What a frame takes of an inbox, given back with it.
 #[derive(Debug)]
 struct Place {
-    bytes: usize,
-    of_all: Budget,
-    /// Frames and bytes of strangers, if it is one's.
-    of_strangers: Option<(Budget, Budget)>,
+    _taken: (Taken, Option<Taken>),
     of_peer: Arc<AtomicUsize>,
 }
 
 impl Place {
-    fn take(feeder: &Feeder, inbound: &Inbound, of_peer: &Arc<AtomicUsize>) -> Option<Self> {
-        let (bytes, is_stranger) = (inbound.body.len(), inbound.remote.standing == Standing::Stranger);
-        let frames_max = if is_stranger { INBOX_FRAMES_PER_STRANGER } else { INBOX_FRAMES_PER_PEER };
-        if of_peer.load(Ordering::Acquire) >= frames_max || !feeder.bytes.take(bytes) {
+    fn take(feeder: &Feeder, standing: Standing, bytes: usize, of_peer: &Arc<AtomicUsize>) -> Option<Self> {
+        let frames_max = if standing == Standing::Stranger { INBOX_FRAMES_PER_STRANGER } else { INBOX_FRAMES_PER_PEER };
+        if of_peer.load(Ordering::Acquire) >= frames_max {
             return None;
         }
+        let taken = match standing {
+            Standing::Validator => (feeder.validators.take(bytes)?, None),
+            Standing::Member => (feeder.others.take(bytes)?, None),
+            Standing::Stranger => (feeder.strangers.take(bytes)?, Some(feeder.others.take(bytes)?)),
+        };
         of_peer.fetch_add(1, Ordering::AcqRel);
-        let (of_all, of_peer) = (feeder.bytes.clone(), Arc::clone(of_peer));
-        let mut place = Self { bytes, of_all, of_strangers: None, of_peer };
-        if is_stranger {
-            let (frames, stranger_bytes) = &feeder.strangers;
-            if !frames.take(1) {
-                return None;
-            }
-            if !stranger_bytes.take(bytes) {
-                frames.give_back(1);
-                return None;
-            }
-            place.of_strangers = Some(feeder.strangers.clone());
-        }
-        Some(place)
+        Some(Self { _taken: taken, of_peer: Arc::clone(of_peer) })
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.of_all.give_back(self.bytes);
         self.of_peer.fetch_sub(1, Ordering::AcqRel);
-        if let Some((frames, bytes)) = &self.of_strangers {
-            frames.give_back(1);
-            bytes.give_back(self.bytes);
-        }
     }
 }
 
@@ -81,16 +102,18 @@ impl Drop for Place {
 #[derive(Clone)]
 pub(crate) struct Feeder {
     sender: mpsc::Sender<Queued>,
-    bytes: Budget,
-    /// Frames and bytes of strangers.
-    strangers: (Budget, Budget),
+    /// Apart from the others: to become a member costs only a puzzle.
+    validators: Room,
+    others: Room,
+    /// The part of `others` that strangers may fill.
+    strangers: Room,
 }
 
 pub(crate) fn inbox(lane: Lane) -> (Inbox, Feeder) {
-    let (sender, receiver) = mpsc::channel(INBOX_FRAMES);
-    let bytes = Budget::new(lane.queue_bytes().saturating_mul(2));
-    let strangers = (Budget::new(INBOX_FRAMES_OF_STRANGERS), Budget::new(lane.queue_bytes()));
-    (Inbox { receiver }, Feeder { sender, bytes, strangers })
+    let (sender, receiver) = mpsc::channel(2 * INBOX_FRAMES);
+    let room = || Room::new(INBOX_FRAMES, lane.queue_bytes().saturating_mul(2));
+    let strangers = Room::new(INBOX_FRAMES_OF_STRANGERS, lane.queue_bytes());
+    (Inbox { receiver }, Feeder { sender, validators: room(), others: room(), strangers })
 }
 
 impl Inbox {
@@ -119,7 +142,9 @@ impl Inbox {
 impl Feeder {
     /// Puts a frame into the inbox; what comes back had no room. `of_peer` counts what waits of the same peer.
     pub(super) fn refused(&self, inbound: Inbound, of_peer: &Arc<AtomicUsize>) -> Option<Inbound> {
-        let Some(place) = Place::take(self, &inbound, of_peer) else { return Some(inbound) };
+        let Some(place) = Place::take(self, inbound.remote.standing, inbound.body.len(), of_peer) else {
+            return Some(inbound);
+        };
         let refused = self.sender.try_send(Queued { inbound, _place: place }).err()?;
         Some(refused.into_inner().inbound)
     }
@@ -130,5 +155,23 @@ impl Feeder {
 
     pub(super) async fn closed(&self) {
         self.sender.closed().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_who_fill_an_inbox_leave_validators_their_room() {
+        let (_inbox, feeder) = inbox(Lane::TX);
+        for bytes in [1, Lane::TX.queue_bytes()] {
+            let take = |standing| Place::take(&feeder, standing, bytes, &Arc::default());
+            let held: Vec<Place> = std::iter::from_fn(|| take(Standing::Member)).collect();
+            assert!(take(Standing::Stranger).is_none() && take(Standing::Validator).is_some());
+            assert!(held.len() < feeder.sender.max_capacity());
+            drop(held);
+            assert!(take(Standing::Stranger).is_some());
+        }
     }
 }

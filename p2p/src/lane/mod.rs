@@ -26,7 +26,7 @@ use crate::remote::Standing;
 pub const OUTBOUND_QUEUE_FRAMES: usize = 1024;
 /// Requests of one (peer, lane) pair that may wait for their answers, at either end.
 pub const MAX_IN_FLIGHT: usize = 256;
-/// Frames that may wait in the inbox of a served lane, from all peers together.
+/// Frames that may wait in the inbox of a served lane from all validators together, and as many from all others.
 pub const INBOX_FRAMES: usize = 1024;
 /// Bytes a queue or inbox may hold; a lane of larger frames may hold two of them.
 pub const QUEUE_BYTES: usize = 4 << 20;

@@ -7,10 +7,10 @@ use mesh30k_p2p::AddressPrefix;
 
 const HOUR_MS: u64 = 3_600_000;
 const MINUTE_MS: u64 = 60_000;
-/// Requests looked at in a minute up to which the work stays as voted; from twice as many on it is twice as much, and so on,
+/// Registrations in a minute up to which the work stays as voted; from twice as many on it is twice as much, and so on.
 const CALM_PER_MINUTE: usize = 10;
-/// up to so many times: a small machine is done within half a minute then.
-const HARDER_MAX: u64 = 8;
+/// The work is at most so many times what was voted: a small machine is done within half a minute then.
+pub const HARDER_MAX: u64 = 8;
 /// Requests remembered, at most: beyond it the oldest are forgotten before their hour is over.
 const REMEMBERED_MAX: usize = 65_536;
 
@@ -50,6 +50,8 @@ pub(super) struct SponsorDesk {
     /// Oldest first.
     taken: VecDeque<(TimeMs, AddressPrefix)>,
     of_prefix: BTreeMap<AddressPrefix, u64>,
+    /// When newcomers were sponsored lately, oldest first.
+    sponsored: VecDeque<TimeMs>,
 }
 
 impl SponsorDesk {
@@ -79,10 +81,18 @@ impl SponsorDesk {
         Ok(())
     }
 
+    /// Only this makes it harder for others: to claim work costs nothing.
+    pub(super) fn on_sponsored(&mut self, now: TimeMs) {
+        if (self.sponsored.len() / CALM_PER_MINUTE) as u64 >= HARDER_MAX {
+            self.sponsored.pop_front();
+        }
+        self.sponsored.push_back(now);
+    }
+
     /// How many times the work at rest is asked for now.
     fn hardness(&self, now: TimeMs) -> u64 {
-        let older = self.taken.partition_point(|(at, _)| now.since_ms(*at) >= MINUTE_MS);
-        let doublings = (self.taken.len().saturating_sub(older) / CALM_PER_MINUTE).checked_ilog2();
+        let older = self.sponsored.partition_point(|at| now.since_ms(*at) >= MINUTE_MS);
+        let doublings = (self.sponsored.len().saturating_sub(older) / CALM_PER_MINUTE).checked_ilog2();
         doublings.map_or(1, |doublings| 2_u64.saturating_pow(doublings)).min(HARDER_MAX)
     }
 

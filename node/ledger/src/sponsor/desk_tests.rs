@@ -41,7 +41,10 @@ fn ten_thousand_keys_of_one_address_get_a_hundred_places_and_delay_nobody() {
         let now = TimeMs(nth * 2 * HOUR_MS / 10_000);
         for desk in &mut desks {
             match desk.take(now, flood, 1 << 20, terms()) {
-                Ok(()) => taken.push_back(now),
+                Ok(()) => {
+                    desk.on_sponsored(now);
+                    taken.push_back(now);
+                }
                 Err(declined) => assert!(matches!(declined, Declined::Prefix { limit: 25, .. }), "{declined}"),
             }
         }
@@ -68,6 +71,7 @@ fn a_flood_from_everywhere_makes_it_harder_by_so_much_and_no_more() {
         assert!(
             desk.take(TimeMs(1_000 + u64::from(nth)), AddressPrefix::V6([a, b, c, d, 0, 0]), 1 << 20, terms()).is_ok()
         );
+        desk.on_sponsored(TimeMs(1_000 + u64::from(nth)));
     }
     let spent_ms = newcomer(&mut desks, TimeMs(101_000), home);
     assert!((5_000..60_000).contains(&spent_ms), "{spent_ms} ms");
@@ -83,4 +87,13 @@ fn where_the_ledger_asks_for_nothing_everybody_is_taken() {
     let (mut desk, local) = (SponsorDesk::default(), AddressPrefix::V4([127, 0, 0]));
     assert!((0..5_000).all(|_| desk.take(TimeMs(0), local, 0, Terms::new(0, 0, VALIDATORS)).is_ok()));
     assert_eq!(Terms::new(0, 100, 300).per_prefix, 1, "a limit never turns into none");
+}
+
+#[test]
+fn work_that_is_only_claimed_makes_it_harder_for_nobody() {
+    let mut desk = SponsorDesk::default();
+    for range in 0..200 {
+        assert_eq!(desk.take(TimeMs(0), AddressPrefix::V4([10, 0, range]), u64::MAX, terms()), Ok(()));
+    }
+    assert_eq!(desk.take(TimeMs(0), AddressPrefix::V4([192, 0, 2]), terms().tries, terms()), Ok(()));
 }

@@ -6,6 +6,7 @@ mod desk;
 mod desk_tests;
 mod puzzle;
 
+pub use desk::HARDER_MAX;
 pub use puzzle::{Puzzle, Solution};
 
 use bytes::Bytes;
@@ -78,6 +79,9 @@ impl SponsorService {
     pub(crate) async fn run(&mut self) {
         while let Some(Asked { peer, request, reply, _pass }) = self.asked.recv().await {
             let answer = self.look_at(peer, request).await.unwrap_or_else(SponsorAnswer::Refused);
+            if matches!(answer, SponsorAnswer::Sponsored(_)) {
+                self.desk.on_sponsored(clock::monotonic());
+            }
             self.ledger.metrics().conduct.count_sponsoring(match answer {
                 SponsorAnswer::Sponsored(_) => "sponsored",
                 SponsorAnswer::Harder { .. } => "harder",

@@ -56,9 +56,21 @@ const fn rule_of(message: &ControlMessage) -> &'static Rule {
     }
 }
 
+/// Whether no honest peer sends it, however late, whatever its clock says and whichever version it speaks.
+const fn is_garbage(error: &OpenError) -> bool {
+    matches!(
+        error,
+        OpenError::Body(_)
+            | OpenError::Wire(WireError::TooLarge { .. } | WireError::NoVersion { .. } | WireError::Codec(_))
+    )
+}
+
 impl Dispatcher {
     fn on_inbound(&self, inbound: Inbound) {
         let (received, opened) = (self.post.now(), self.post.open(&inbound.body));
+        if opened.as_ref().is_err_and(is_garbage) {
+            inbound.blame();
+        }
         let admitted = opened.as_ref().ok().map(|message| inbound.admit(&rule_of(message).quota));
         let Inbound { peer, reply, .. } = inbound;
         if let Some(Err(over)) = admitted {
