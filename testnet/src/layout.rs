@@ -23,6 +23,7 @@ use mesh30k_keys::keystore::{Kdf, KeyName, Keystore, Passphrase};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{Hash, Region, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use serde::{Deserialize, Serialize};
@@ -171,6 +172,15 @@ impl Layout {
         let layout = Self { dir: dir.to_owned(), size, nodes, genesis, _lock: lock };
         layout.write()?;
         Ok(layout)
+    }
+
+    /// Gives these parameters the values of a public network, before any node has started.
+    ///
+    /// # Errors
+    /// When the folder can't be written.
+    pub fn use_defaults(&mut self, parameters: &[Parameter]) -> Result<()> {
+        self.genesis.parameters.0.retain(|parameter, _| !parameters.contains(parameter));
+        self.write()
     }
 
     #[must_use]

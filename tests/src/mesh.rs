@@ -62,12 +62,12 @@ impl TestMesh {
     /// # Panics
     /// When it does not form.
     #[must_use]
-    pub fn start_with(nodes: usize, validators: usize, agents: u32, prepare: impl FnOnce(&Layout)) -> Self {
+    pub fn start_with(nodes: usize, validators: usize, agents: u32, prepare: impl FnOnce(&mut Layout)) -> Self {
         let program = program();
         let home = tempfile::Builder::new().prefix("mesh30k-test-").tempdir().expect("a temporary folder");
         let size = Size::new(nodes, validators, agents).expect("a possible size");
-        let layout = Layout::create(&home.path().join("net"), size).expect("a laid out network");
-        prepare(&layout);
+        let mut layout = Layout::create(&home.path().join("net"), size).expect("a laid out network");
+        prepare(&mut layout);
         let started_us = monotonic_us();
         let fleet = Fleet::start(&layout, &program).expect("started nodes");
         let mut mesh = Self { fleet, layout, program, home: Some(home) };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mesh30k_api::client::events::{EventOrder, run};
 use mesh30k_core::event::Strategy;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation, Transfer};
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{Scope, TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_testnet::layout::OPERATOR;
@@ -20,6 +21,8 @@ const GROWTH_MAX_MIB: u64 = 64;
 const ORDER_MAX: Duration = Duration::from_secs(2);
 const SUMMARY_MAX: Duration = Duration::from_secs(30);
 const PAYMENT_MAX: Duration = Duration::from_secs(20);
+/// Of a mesh with public doors: as many as eight new hosts may have.
+const HONEST_AGENTS: u32 = 64;
 
 /// A process of `src/bin/stranger`.
 struct Stranger(Child);
@@ -64,7 +67,11 @@ fn freeze_and_thaw(mesh: &TestMesh) -> Duration {
 fn nobody_who_owns_nothing_stops_a_mesh_or_fills_a_node() {
     let mut mesh = TestMesh::start(5, 4, 20);
     mesh.pay(2);
-    let behaviours = ["usurp", "register", "fill-pool", "ask-without-reading", "dial", "gossip"];
+    for behaviour in ["babble-tx", "babble-control", "forge"] {
+        let came_to = Stranger::start(&mesh, 1, 20, &[behaviour]).finish();
+        assert_eq!(came_to.trim(), format!("{behaviour} 1"), "the node hangs up");
+    }
+    let behaviours = ["usurp", "fill-pool", "register", "ask-without-reading", "dial", "gossip"];
     for behaviour in behaviours {
         let before = resident_mib(&mut mesh, 1);
         let stranger = Stranger::start(&mesh, 1, 5, &[behaviour]);
@@ -128,8 +135,10 @@ fn observe(mesh: &mut TestMesh, lasts: Duration) -> Observed {
             took.push(one.elapsed());
         }
         let (_, report) = run(&operator, &EventOrder::cascade(Strategy::Hold), SUMMARY_MAX).expect("an event");
-        arrived += report.estimated_within_10ms;
-        enrolled += report.enrolled;
+        // The strangers' agents are enrolled and never answer. Every release out of time is held against the honest ones.
+        let untimely = report.ready.saturating_sub(report.estimated_within_10ms);
+        arrived += report.ready.min(HONEST_AGENTS.into()).saturating_sub(untimely);
+        enrolled += u64::from(HONEST_AGENTS);
         order_max = order_max.max(freeze_and_thaw(mesh));
     }
     took.sort_unstable();
@@ -142,12 +151,35 @@ fn observe(mesh: &mut TestMesh, lasts: Duration) -> Observed {
     }
 }
 
+/// Eight nodes, with whom registering costs what it does in a public network.
+fn mesh_with_public_doors() -> TestMesh {
+    let doors = [Parameter::RegistrationTries, Parameter::RegistrationsPerPrefix, Parameter::NewHostAgents];
+    TestMesh::start_with(8, 4, HONEST_AGENTS, |layout| layout.use_defaults(&doors).unwrap())
+}
+
+#[test]
+#[ignore = "takes two minutes: make soak"]
+fn one_address_registers_a_hundred_at_most_and_keeps_no_newcomer_out() {
+    let mesh = mesh_with_public_doors();
+    let flood = |seconds| [1, 2, 3, 4].map(|number| Stranger::start(&mesh, number, seconds, &["register"]));
+    let count = |stranger: Stranger| stranger.finish().trim().trim_start_matches("register ").parse::<u64>().unwrap();
+    let mut sponsored = 0;
+    // A newcomer comes when the flood begins, and another when it has made the puzzle harder.
+    for seconds in [45, 45] {
+        let strangers = flood(seconds);
+        assert_eq!(Stranger::start(&mesh, 1, 60, &["come-from-afar"]).finish().trim(), "come-from-afar 1");
+        sponsored += strangers.into_iter().map(count).sum::<u64>();
+    }
+    // The mesh's own nodes came from the same address.
+    assert!((50..=100).contains(&sponsored), "{sponsored} were sponsored");
+}
+
 /// Eight honest nodes beside four hostile ones that do everything at once on three tenths of a core.
 #[test]
 #[ignore = "takes ten minutes: make soak"]
 fn a_mesh_keeps_its_promises_beside_strangers_who_do_everything_at_once() {
     const LASTS: Duration = Duration::from_secs(300);
-    let mut mesh = TestMesh::start(8, 4, 80);
+    let mut mesh = mesh_with_public_doors();
     let quiet = {
         // As much work beside the mesh, by somebody who only works.
         let allowance = Allowance::new("idle", 300);

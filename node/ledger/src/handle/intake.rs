@@ -1,8 +1,8 @@
 //! Transactions on their way in: looked at together, kept, and handed on.
 
 use mesh30k_chain::PoolRefusal;
-use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
+use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;

@@ -10,11 +10,13 @@ use mesh30k_consensus::raft::RaftConfig;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::key_policy::KeyPolicy;
-use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, Hash, Height, TimeMs, Uftns};
-use mesh30k_ledger_service::{SyncRequest, TxMessage};
+use mesh30k_ledger_service::{Announcement, SyncRequest, TxMessage};
 use mesh30k_runtime::clock::wall_ms;
 use openraft::impls::TokioRuntime;
 use openraft::raft::AppendEntriesRequest;
@@ -62,17 +64,15 @@ impl Aim {
         Peer::connect(&self.chain(), &self.target, Keypair::generate_ed25519()).await
     }
 
-    fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         Instant::now() >= self.until
     }
 }
 
 /// Says to the validators that it leads them, in the last term there is; gives how often it was not refused.
 pub(crate) async fn usurp(aim: &Aim) -> Result<u64> {
-    let (key, account) = (Keypair::generate_ed25519(), new_key());
     let store_id = Hash(random());
-    let peer = Peer::connect(&aim.chain(), &aim.target, key.clone()).await?;
-    registration::sponsored(aim, &peer, &key, &account, store_id, 0).await?;
+    let peer = registration::member(aim, &new_key(), store_id).await?;
     let mut lane = peer.lane("raft").await?;
     let mut obeyed = 0;
     while !aim.is_over() {
@@ -103,12 +103,16 @@ fn is_appended(answer: &[u8]) -> bool {
 
 /// Registers one host of many agents after the other, each under keys of its own; gives how many were sponsored.
 pub(crate) async fn register(aim: &Aim) -> Result<u64> {
+    let agents = match aim.genesis.parameters.get(Parameter::NewHostAgents) {
+        0 => 512,
+        allowed => usize::try_from(allowed)?,
+    };
     let mut sponsored = 0;
     while !aim.is_over() {
         let (key, account) = (Keypair::generate_ed25519(), new_key());
         let one = async {
             let peer = Peer::connect(&aim.chain(), &aim.target, key.clone()).await?;
-            registration::sponsored(aim, &peer, &key, &account, Hash(random()), 512).await
+            registration::sponsored(aim, &peer, &key, &account, Hash(random()), agents).await
         };
         match timeout_at(aim.until, one).await {
             Ok(Ok(())) => sponsored += 1,
@@ -118,26 +122,46 @@ pub(crate) async fn register(aim: &Aim) -> Result<u64> {
     Ok(sponsored)
 }
 
-/// Fills the pools with what can never be ordered: accounts that own nothing, nonces far ahead; gives how many were sent.
+/// A payment from the account of `owner`, signed by `key`.
+fn payment(context: &ChainContext, owner: PublicKey, nonce: u64, key: &SecretKey) -> SignedTransaction {
+    let op = Operation::Transfer(Transfer { to: AccountId([7; 20]), amount: Uftns(1), memo: "x".repeat(200) });
+    let (account, valid_until) = (KeyPolicy::single(owner).account(), TimeMs(wall_ms() + 3_600_000));
+    Transaction::new(context, account, nonce, valid_until, Uftns::ftns(1), op).sign(&[key])
+}
+
+/// Fills the pools with what can never be ordered, from an account that a sponsor made for it: nonces behind a gap. Gives how many were sent.
 pub(crate) async fn fill_pool(aim: &Aim) -> Result<u64> {
-    let context = aim.genesis.context();
-    let peer = aim.connect().await?;
+    let (context, key) = (aim.genesis.context(), new_key());
+    let peer = registration::member(aim, &key, Hash(random())).await?;
     let mut lane = peer.lane("tx").await?;
-    let mut sent = 0;
+    let (mut sent, mut nonces) = (0, (2..4_000).cycle());
     while !aim.is_over() {
-        let key = new_key();
-        let account = KeyPolicy::single(key.public()).account();
-        let one = |nonce| -> SignedTransaction {
-            let transfer = Transfer { to: AccountId([7; 20]), amount: Uftns(1), memo: "x".repeat(200) };
-            let valid_until = TimeMs(wall_ms() + 1_000 * 86_400_000);
-            Transaction::new(&context, account, nonce, valid_until, Uftns::ftns(1), Operation::Transfer(transfer))
-                .sign(&[&key])
-        };
-        let batch: Vec<_> = (1..=64).map(one).collect();
+        let batch: Vec<_> =
+            nonces.by_ref().take(64).map(|nonce| payment(&context, key.public(), nonce, &key)).collect();
         sent += batch.len() as u64;
         lane.send(Kind::Notice, 0, &encode(&TxMessage::Submit(batch))).await?;
     }
     Ok(sent)
+}
+
+/// Sends the same again and again; gives 1 when the node hung up for it.
+async fn repeat(aim: &Aim, lane: &str, body: &[u8]) -> Result<u64> {
+    let peer = aim.connect().await?;
+    let mut lane = peer.lane(lane).await?;
+    while !aim.is_over() && !peer.is_closed() {
+        // The stream ends a moment before the connection is known to have.
+        let _ = lane.send(Kind::Notice, 0, body).await;
+        sleep(PAUSE).await;
+    }
+    Ok(peer.is_closed().into())
+}
+
+/// Pays from an operator's account, with a signature that is not the operator's.
+async fn forge(aim: &Aim) -> Result<u64> {
+    let owner = *aim.genesis.operators.keys.first().context("no operator")?;
+    let mut forged = payment(&aim.genesis.context(), owner, 1_000, &new_key());
+    forged.signatures.iter_mut().for_each(|keyed| keyed.key = owner);
+    repeat(aim, "tx", &encode(&TxMessage::Submit(vec![forged]))).await
 }
 
 /// Asks for blocks and snapshots and never reads an answer; gives how many requests left.
@@ -180,7 +204,7 @@ pub(crate) async fn dial(aim: &Aim) -> Result<u64> {
     Ok(most)
 }
 
-/// Publishes noise as blocks, freezes and evidence; gives how many messages left.
+/// Publishes junk around a true certificate, and noise as blocks, freezes and evidence; gives how many messages left.
 pub(crate) async fn gossip(aim: &Aim) -> Result<u64> {
     let mut sent = 0;
     while !aim.is_over() {
@@ -188,6 +212,12 @@ pub(crate) async fn gossip(aim: &Aim) -> Result<u64> {
             sleep(PAUSE).await;
             continue;
         };
+        if let Ok((mut block, certificate)) = peer.last_block().await {
+            let key = new_key();
+            block.transactions = vec![payment(&aim.genesis.context(), key.public(), 0, &key)];
+            let junk = Announcement { header: block.header, certificate, block: Some(block) };
+            sent += u64::from(peer.publish("block", encode(&junk)).await);
+        }
         for topic in ["block", "freeze", "evidence"].iter().cycle() {
             let mut noise = vec![0; NOISE_BYTES];
             getrandom::fill(&mut noise)?;
@@ -210,10 +240,25 @@ pub(crate) async fn run(name: &str, aim: &Aim) -> Result<u64> {
         "ask-without-reading" => ask_without_reading(aim).await,
         "dial" => dial(aim).await,
         "gossip" => gossip(aim).await,
+        "babble-tx" => repeat(aim, "tx", &[0xff]).await,
+        "babble-control" => repeat(aim, "control", &[0xff]).await,
+        "forge" => forge(aim).await,
+        "come-from-afar" => registration::come_from_afar(aim).await,
         _ => bail!("no such behaviour: {name}; there are {}", ALL.join(", ")),
     }
     .with_context(|| name.to_owned())
 }
 
 /// Every behaviour there is.
-pub(crate) const ALL: [&str; 6] = ["usurp", "register", "fill-pool", "ask-without-reading", "dial", "gossip"];
+pub(crate) const ALL: [&str; 10] = [
+    "usurp",
+    "register",
+    "fill-pool",
+    "ask-without-reading",
+    "dial",
+    "gossip",
+    "babble-tx",
+    "babble-control",
+    "forge",
+    "come-from-afar",
+];

@@ -9,6 +9,11 @@ use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, Swarm, SwarmBuilder, identify, noise, tcp, yamux};
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::finality::Certificate;
+use mesh30k_ledger::types::{Hash, Height};
+use mesh30k_ledger_service::{SyncAnswer, SyncRequest};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -49,6 +54,8 @@ impl Peer {
         let gossip = gossipsub::ConfigBuilder::default()
             .protocol_id_prefix(format!("/mesh30k/{chain}/gossip"))
             .validation_mode(ValidationMode::Anonymous)
+            // Anonymous messages all have the same id otherwise, and only the first would leave.
+            .message_id_fn(|message| Hash::of(&message.data).0.into())
             .flood_publish(true)
             .build()?;
         let mut swarm = SwarmBuilder::with_existing_identity(key)
@@ -76,6 +83,27 @@ impl Peer {
     pub(crate) async fn lane(&self, name: &str) -> Result<LaneStream> {
         let protocol = StreamProtocol::try_from_owned(format!("/mesh30k/{name}/1"))?;
         Ok(LaneStream(self.streams.clone().open_stream(self.target, protocol).await?))
+    }
+
+    async fn sync(&self, request: &SyncRequest) -> Result<SyncAnswer> {
+        let mut lane = self.lane("sync").await?;
+        lane.send(Kind::Request, 1, &encode(request)).await?;
+        let (_, answer) = timeout(ENTRY_MAX, lane.answer()).await??;
+        Ok(decode(&answer, answer.len())?)
+    }
+
+    /// Height and id of the node's last final block.
+    pub(crate) async fn tip(&self) -> Result<(Height, Hash)> {
+        let SyncAnswer::Tip { height, block } = self.sync(&SyncRequest::Tip).await? else { bail!("no tip") };
+        Ok((height, block))
+    }
+
+    /// The node's last final block.
+    pub(crate) async fn last_block(&self) -> Result<(Block, Certificate)> {
+        let (height, _) = self.tip().await?;
+        let request = SyncRequest::Blocks { from: height, to: height };
+        let SyncAnswer::Blocks(mut blocks) = self.sync(&request).await? else { bail!("no blocks") };
+        blocks.pop().context("no block")
     }
 
     /// Sends a message to the topic; false once the connection is gone.

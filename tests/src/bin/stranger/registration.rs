@@ -1,5 +1,6 @@
 //! A newcomer's registration, as nodes make it.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -10,17 +11,23 @@ use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, RegisterHost};
-use mesh30k_ledger::transaction::Transaction;
+use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, TimeMs, Uftns};
-use mesh30k_ledger_service::{SponsorAnswer, SponsorRequest, TxMessage};
+use mesh30k_ledger_service::{Puzzle, SponsorAnswer, SponsorRequest, TxMessage};
 use mesh30k_runtime::clock::wall_ms;
-use tokio::time::timeout;
+use mesh30k_runtime::supervise;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::time::{sleep, timeout};
 
-use crate::attacks::{Aim, new_key};
+use crate::attacks::{Aim, new_key, random};
 use crate::peer::{Kind, Peer};
 
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-const VALIDITY_MS: u64 = 30_000;
+const VALIDITY_MS: u64 = 120_000;
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// An address of this machine outside the range of 127.0.0.1.
+const AFAR: Ipv4Addr = Ipv4Addr::new(127, 30, 0, 1);
 
 /// Has the target, a validator of the genesis, sponsor a host with so many agents.
 pub(crate) async fn sponsored(
@@ -47,14 +54,64 @@ pub(crate) async fn sponsored(
     let valid_until = TimeMs(wall_ms() + VALIDITY_MS);
     let mut tx = Transaction::new(&context, own, 0, valid_until, Uftns::ftns(1), op);
     tx.sponsor = Some(sponsor(aim)?);
-    let mut lane = peer.lane("tx").await?;
-    let request = SponsorRequest { signed: Box::new(tx.sign(&[account])), solution: None };
-    lane.send(Kind::Request, 1, &encode(&TxMessage::Sponsor(request))).await?;
-    let (_, answer) = timeout(ANSWER_MAX, lane.answer()).await??;
-    match decode::<SponsorAnswer>(&answer, 4_096)? {
-        SponsorAnswer::Sponsored(_) => Ok(()),
-        SponsorAnswer::Harder { tries } => bail!("a puzzle of {tries} tries is asked for"),
-        SponsorAnswer::Refused(reason) => bail!("{reason}"),
+    hand_in(aim, peer, tx.sign(&[account])).await
+}
+
+/// Asks for a sponsor, with as much work as is wanted.
+async fn hand_in(aim: &Aim, peer: &Peer, signed: SignedTransaction) -> Result<()> {
+    let (mut lane, mut solution) = (peer.lane("tx").await?, None);
+    loop {
+        let request = SponsorRequest { signed: Box::new(signed.clone()), solution };
+        lane.send(Kind::Request, 1, &encode(&TxMessage::Sponsor(request))).await?;
+        let (_, answer) = timeout(ANSWER_MAX, lane.answer()).await??;
+        let tries = match decode::<SponsorAnswer>(&answer, 4_096)? {
+            SponsorAnswer::Sponsored(_) => return Ok(()),
+            SponsorAnswer::Harder { tries } => tries,
+            SponsorAnswer::Refused(reason) => bail!("{reason}"),
+        };
+        let (height, block) = peer.tip().await?;
+        let puzzle = Puzzle::new(&aim.genesis.context(), &signed.tx.account, signed.tx.nonce, &block);
+        solution = Some(supervise::spawn_blocking("puzzle", move || puzzle.solve(height, tries)).await?);
+    }
+}
+
+/// Connects as a new node of the account, and asks until it is sponsored or the time is over.
+pub(crate) async fn member(aim: &Aim, account: &SecretKey, store_id: Hash) -> Result<Peer> {
+    sponsor(aim)?;
+    loop {
+        let key = Keypair::generate_ed25519();
+        let one = async {
+            let peer = Peer::connect(&aim.chain(), &aim.target, key.clone()).await?;
+            sponsored(aim, &peer, &key, account, store_id, 0).await.map(|()| peer)
+        };
+        match one.await {
+            Err(_) if !aim.is_over() => sleep(RETRY_AFTER).await,
+            result => return result,
+        }
+    }
+}
+
+/// Registers one node as anybody would, from another address range; gives 1 when that was in time.
+pub(crate) async fn come_from_afar(aim: &Aim) -> Result<u64> {
+    let [Protocol::Ip4(ip), Protocol::Tcp(port), Protocol::P2p(peer)] = aim.target.iter().collect::<Vec<_>>()[..]
+    else {
+        bail!("{} is not /ip4/IP/tcp/PORT/p2p/PEER", aim.target)
+    };
+    // libp2p does not let a dialler choose its address, so the connection takes a detour.
+    let detour = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let target = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", detour.local_addr()?.port()).parse()?;
+    let forward = async {
+        loop {
+            let (mut near, socket) = (detour.accept().await?.0, TcpSocket::new_v4()?);
+            socket.bind((AFAR, 0).into())?;
+            // However it ends, the newcomer dials again.
+            let _ = copy_bidirectional(&mut near, &mut socket.connect((ip, port).into()).await?).await;
+        }
+    };
+    let (aim, account) = (Aim { target, ..aim.clone() }, new_key());
+    tokio::select! {
+        failed = forward => failed,
+        joined = member(&aim, &account, Hash(random())) => joined.map(|_| u64::from(!aim.is_over())),
     }
 }
 

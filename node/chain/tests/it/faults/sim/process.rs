@@ -19,7 +19,7 @@ use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Group, GroupSet, fixed_voters};
 use mesh30k_consensus::storage::KvStore;
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::execute::{Assessment, assess, count_signed, urgency};
+use mesh30k_ledger::execute::{assess, count_signed, urgency};
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateRead;
@@ -401,9 +401,8 @@ impl Process {
     /// Whether it is new and was taken into the pool.
     fn keep(&self, signed: &SignedTransaction) -> Result<bool, String> {
         let now = self.clock.now();
-        let assessed: Result<Assessment, _> =
-            assess(&self.store, now, std::slice::from_ref(signed)).map_err(|error| error.to_string())?.remove(0);
-        let mut assessment = assessed.map_err(|rejection| rejection.to_string())?;
+        let mut assessed = assess(&self.store, now, std::slice::from_ref(signed)).map_err(|error| error.to_string())?;
+        let mut assessment = assessed.remove(0).map_err(|rejection| rejection.to_string())?;
         if count_signed(&[signed], self.common.signatures.as_ref()) == 0 {
             return Err("it is not signed".to_owned());
         }
