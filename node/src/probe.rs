@@ -11,7 +11,7 @@ use mesh30k_core::wire::{Priority, Sealer};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, Event, Events, Keypair, Multiaddr, PeerId, Refusal};
+use mesh30k_p2p::{Control, Event, Events, Keypair, Multiaddr, PeerId, Refusal, tcp_address};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::lanes;
 use rustix::io::Errno;
@@ -152,7 +152,7 @@ async fn knock(socket: SocketAddr) -> Result<SocketAddr, Miss> {
 
 /// The node of our chain that listens at a socket.
 async fn greet(control: &Control, events: &mut Events, socket: SocketAddr) -> Result<PeerId, Miss> {
-    let address = Multiaddr::from(socket.ip()).with(Protocol::Tcp(socket.port()));
+    let address = tcp_address(socket.ip(), socket.port());
     let Ok(Ok(())) = timeout(LAYER_TIMEOUT, control.dial(address)).await else { return Err(Miss::NoNode) };
     let greeting = async {
         loop {

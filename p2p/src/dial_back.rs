@@ -1,6 +1,6 @@
 //! Whether a connected peer takes connections that it did not open.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -10,6 +10,7 @@ use libp2p::core::transport::{DialOpts, PortUse};
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId, Transport as _, tcp};
+use tokio::sync::Semaphore;
 
 use crate::address::{ip_of, is_relayed, port_of, tcp_address};
 use crate::directory::PeerInfo;
@@ -20,21 +21,22 @@ pub const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses tried in one.
 const ADDRESSES_MAX: usize = 4;
 
-/// Whether a peer answers with its own key at one of `addresses`. Only the host it is connected from is dialled, so that nobody has
-/// this node knock at others' doors; a peer on loopback is believed about loopback.
+/// Names that are looked up at a time: each holds a thread for as long as its owner's server likes.
+static LOOKUPS: Semaphore = Semaphore::const_new(8);
+
+/// Whether a peer answers with its own key at one of `addresses`. All of them have to lead to the host it is connected from, so that
+/// nobody sends this node or others to third parties; a peer on loopback is believed about loopback.
 pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
     let search = async {
-        let hosts = resolve(&peer.address).await;
-        let tries = addresses.iter().take(ADDRESSES_MAX).map(|address| who_answers(peer.peer, &hosts, address));
-        let tries: FuturesUnordered<_> = tries.collect();
-        tries.any(|found| std::future::ready(found == Some(peer.peer))).await
+        let (hosts, tries) = (resolve(&peer.address).await?, FuturesUnordered::new());
+        for address in addresses.iter().take(ADDRESSES_MAX) {
+            let ip = resolve(address).await?.into_iter().find(|ip| hosts.contains(ip))?;
+            let Some(port) = port_of(address) else { continue };
+            tries.push(async move { ip.is_loopback() || shake_hands(tcp_address(ip, port)).await == Some(peer.peer) });
+        }
+        Some(tries.any(std::future::ready).await)
     };
-    tokio::time::timeout(DIAL_BACK_TIMEOUT, search).await.unwrap_or(false)
-}
-
-async fn who_answers(asker: PeerId, hosts: &[IpAddr], address: &Multiaddr) -> Option<PeerId> {
-    let ip = resolve(address).await.into_iter().find(|ip| hosts.contains(ip))?;
-    if ip.is_loopback() { Some(asker) } else { shake_hands(tcp_address(ip, port_of(address)?)).await }
+    tokio::time::timeout(DIAL_BACK_TIMEOUT, search).await == Ok(Some(true))
 }
 
 /// From a port and with a key of its own: a router lets in what looks like an answer, and the peer would take a second connection of
@@ -46,13 +48,14 @@ async fn shake_hands(address: Multiaddr) -> Option<PeerId> {
     dial.await.ok().map(|(peer, _connection)| peer)
 }
 
-async fn resolve(address: &Multiaddr) -> Vec<IpAddr> {
-    match address.iter().next() {
-        _ if is_relayed(address) => Vec::new(),
-        Some(Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name)) => {
-            let found = tokio::net::lookup_host((name.into_owned(), 0)).await;
-            found.into_iter().flatten().map(|socket| socket.ip().to_canonical()).collect()
+async fn resolve(address: &Multiaddr) -> Option<Vec<IpAddr>> {
+    match address.iter().next()? {
+        _ if is_relayed(address) => None,
+        Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) => {
+            let (name, place) = (name.into_owned(), LOOKUPS.acquire().await.ok()?);
+            let (found, _place) = tokio::task::spawn_blocking(|| ((name, 0).to_socket_addrs(), place)).await.ok()?;
+            Some(found.ok()?.map(|socket| socket.ip().to_canonical()).collect())
         }
-        _ => ip_of(address).into_iter().collect(),
+        _ => ip_of(address).map(|ip| vec![ip]),
     }
 }

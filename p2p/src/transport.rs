@@ -54,7 +54,7 @@ fn net(keypair: &Keypair, timeout: Duration) -> Result<Carrier, SpawnError> {
 }
 
 /// Has the kernel end a connection whose path is gone, as after sleep or a change of address, and keep a router's mapping of an idle one.
-/// Kernels answer for processes that are only busy, which pings this frequent would give up on.
+/// Pings this frequent would give up on a busy process; its kernel answers for it as long as its buffers have room.
 fn watch_path(socket: &tokio::net::TcpStream) -> io::Result<()> {
     if socket.peer_addr()?.ip().is_loopback() {
         return Ok(());

@@ -189,12 +189,12 @@ fn only_who_was_dialled_by_a_validator_votes() {
     };
     world.must(&key(5), at(&["/ip4/192.0.2.5/tcp/7430"]));
     assert!(!node(&world, 5).unwrap().service.is_reachable, "its own word is not enough");
-    world.must(&key(2), at(&[]));
-    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(4)]);
-    world.must(&key(3), at(&[]));
-    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(4)], "nobody is left to take its place");
-    assert!(world.sponsored(&key(5), at(&["/ip4/192.0.2.5/tcp/7430"]), 1).is_executed());
     world.must(&key(4), at(&[]));
+    day(&mut world, &[]);
+    day(&mut world, &[2]);
+    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(2), NodeId(3)], "nobody is there to take its place");
+    assert!(world.sponsored(&key(5), at(&["/ip4/192.0.2.5/tcp/7430"]), 1).is_executed());
+    day(&mut world, &[2]);
     assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(5)]);
 }
 

@@ -160,7 +160,7 @@ pub(super) const KEYS: &[Key] = &[
         "",
         "Where the API listens; loopback only; port 0 takes a free one.",
     ),
-    key("agents.count", Kind::Integer(0, 3_000), "75", "agents", "How many agents this node hosts."),
+    key("agents.count", Kind::Integer(0, 3_000), "2", "agents", "How many agents this node hosts."),
     key(
         "agents.classes",
         Kind::Shares,

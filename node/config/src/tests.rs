@@ -19,7 +19,7 @@ fn refusal(text: &str) -> String {
 fn the_defaults_hold_together() {
     let config = Layers::new().finish().unwrap();
     assert_eq!(config.api.listen, "127.0.0.1:7400".parse().unwrap());
-    assert_eq!((config.agents.count, config.agents.classes.shares()), (75, [10, 8, 5, 2, 3, 2]));
+    assert_eq!((config.agents.count, config.agents.classes.shares()), (2, [10, 8, 5, 2, 3, 2]));
     assert_eq!(config.tasks.ceiling(), mesh30k_execution::Limits::default());
     assert_eq!(config.tasks.granted(), mesh30k_execution::HostFunction::ALL);
     assert!(!config.harness.enabled);

@@ -1,4 +1,6 @@
 //! What is frozen: a freeze counts from the moment it is received, the ledger has the last word.
+//!
+//! Obeyed by agents in `node/arrival/src/host.rs` and by tasks in `node/src/tasks/host.rs`.
 
 use crate::time::MeshTimeUs;
 use mesh30k_ledger::features::freeze::FreezeOrder;

@@ -57,7 +57,9 @@ impl ApiState {
 /// What the mesh around a node lacks.
 fn unformed(member: &Member) -> Vec<String> {
     let mut missing = member.mesh.unformed();
-    missing.extend(unmeasured(&member.arrival.warm_up()));
+    // The validators of a young network serve before anybody has brought an agent.
+    let has_agents = !member.mesh.roster().sectors.is_empty();
+    missing.extend(unmeasured(&member.arrival.warm_up()).filter(|_| has_agents));
     missing
 }
 

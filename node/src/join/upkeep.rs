@@ -7,6 +7,8 @@ use mesh30k_ledger::types::TimeMs;
 
 /// Interfaces come and go while a machine starts: only addresses that stay for so long are told, ms.
 const SETTLED_MS: u64 = 10_000;
+/// Only who was not reached for so long takes its addresses back, ms: a flood of handshakes is not to cost a node its offices.
+const UNREACHED_MS: u64 = 300_000;
 /// From one try to the next, ms; twice as long each time,
 const PAUSE_MS: u64 = 60_000;
 /// but at most so long. Who needed none for so long begins anew.
@@ -51,7 +53,8 @@ impl AddressWatch {
             (self.seen, self.since) = (Some(wanted.clone()), now);
         }
         let is_same = wanted.iter().collect::<BTreeSet<_>>() == known.iter().collect();
-        let is_due = !is_same && now.since_ms(self.since) >= SETTLED_MS;
+        let settled_ms = if wanted.is_empty() { UNREACHED_MS } else { SETTLED_MS };
+        let is_due = !is_same && now.since_ms(self.since) >= settled_ms;
         (is_due && self.pace.allows(now)).then_some(wanted)
     }
 }
@@ -85,7 +88,8 @@ mod tests {
     fn a_node_that_nobody_reaches_any_more_takes_its_addresses_back() {
         let (mut watch, known) = (AddressWatch::default(), texts(&["a"]));
         assert_eq!(watch.due(TimeMs(50_000), &known, &[]), None);
-        assert_eq!(watch.due(TimeMs(60_000), &known, &[]), Some(Vec::new()));
+        assert_eq!(watch.due(TimeMs(349_000), &known, &[]), None);
+        assert_eq!(watch.due(TimeMs(350_000), &known, &[]), Some(Vec::new()));
     }
 
     #[test]

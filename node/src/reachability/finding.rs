@@ -19,10 +19,8 @@ pub struct Finding {
 impl Finding {
     /// Of a node whose interfaces have the addresses `own`; none when nobody answered.
     pub(super) fn of(question: &Question, answers: &[Answer], own: &[IpAddr]) -> Option<Self> {
-        let reached = answers.iter().filter(|answer| answer.is_reached);
-        // Loopback is the last choice: a validator on this machine is not all who want to reach it.
-        let best = reached.min_by_key(|answer| answer.observed.is_some_and(|seen| seen.ip().is_loopback()));
-        let addresses = best.map(|answer| question.addresses(answer.observed)).unwrap_or_default();
+        let reached = answers.iter().find(|answer| answer.is_reached);
+        let addresses = reached.map(|answer| question.addresses(answer.observed)).unwrap_or_default();
         (!answers.is_empty()).then(|| Self { addresses, nat: nat(answers, own) })
     }
 }
@@ -58,7 +56,7 @@ mod tests {
         assert_eq!(found(&[(one, false)]), Some((vec![], None)));
         assert_eq!(found(&[(one, false), (one, false)]), Some((vec![], Some(NatKind::Cone))));
         assert_eq!(found(&[(one, false), (other, true)]), Some((at("203.0.113.9"), Some(NatKind::Symmetric))));
-        let server = found(&[("127.0.0.1:7430", true), ("198.51.100.7:40000", true)]);
+        let server = found(&[("198.51.100.7:7430", false), ("198.51.100.7:40000", true)]);
         assert_eq!(server, Some((at("198.51.100.7"), Some(NatKind::None))));
     }
 }

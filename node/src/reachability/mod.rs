@@ -6,12 +6,13 @@ mod wire;
 mod witness;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_ledger::query;
 use mesh30k_ledger_service::LedgerHandle;
-use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, ip_of, port_of};
+use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::{lanes, pulse};
 use tokio::sync::watch;
@@ -94,11 +95,14 @@ impl Asker {
         Finding::of(&question, &answers, &listening.iter().filter_map(ip_of).collect::<Vec<_>>())
     }
 
-    /// Connected validators, from the `first` on.
+    /// Connected validators, from the `first` on. Only the farthest: one in the same house would confirm an address that is good for
+    /// nobody else.
     fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
         let (roster, validators) = (self.ledger.roster(), self.ledger.read(|state| query::validator_set(state)).ok()?);
         let peers = validators.0.iter().filter_map(|seat| roster.peer_of(seat.node));
-        let mut connected: Vec<PeerId> = peers.filter(|peer| self.control.is_connected(peer)).collect();
+        let peers: Vec<PeerInfo> = peers.filter_map(|peer| self.control.peer(&peer)).collect();
+        let farthest = peers.iter().map(scope).max()?;
+        let mut connected: Vec<PeerId> = peers.iter().filter(|it| scope(it) == farthest).map(|it| it.peer).collect();
         let turn = first.checked_rem(connected.len())?;
         connected.rotate_left(turn);
         connected.truncate(WITNESSES);
@@ -111,5 +115,22 @@ impl Asker {
         let answer: Answer = postcard::from_bytes(&answer.ok()?).ok()?;
         // Who dialled this node by a name knows no host to try ports at.
         (answer.observed.is_some() || matches!(question, Question::Announced(_))).then_some(answer)
+    }
+}
+
+/// How far an address holds.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum AddressScope {
+    Host,
+    Site,
+    Global,
+}
+
+fn scope(peer: &PeerInfo) -> AddressScope {
+    match ip_of(&peer.address) {
+        Some(ip) if ip.is_loopback() => AddressScope::Host,
+        Some(IpAddr::V4(ip)) if ip.is_private() => AddressScope::Site,
+        Some(IpAddr::V6(ip)) if ip.is_unique_local() => AddressScope::Site,
+        _ => AddressScope::Global,
     }
 }

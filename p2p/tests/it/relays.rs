@@ -1,9 +1,9 @@
-//! Two nodes that take no connections, and a relay between them.
+//! Nodes that take no connections: how that is found out, and a relay between them.
 
 use bytes::Bytes;
-use mesh30k_p2p::{Control, Events, Lane, Standing, Standings, TransportKind, spawn, through_any_relay};
+use mesh30k_p2p::{Control, Events, Lane, Standing, Standings, TransportKind, dial_back, spawn, through_any_relay};
 
-use crate::support::{Node, PATIENCE, config, eventually, start};
+use crate::support::{Node, PATIENCE, config, eventually, pair, start};
 
 const STRANGER: u8 = 9;
 
@@ -64,4 +64,13 @@ async fn a_direct_connection_takes_the_place_of_a_relayed_one_at_once() {
         let is_direct = || one.peer(&other.local_peer_id()).is_some_and(|it| !it.is_relayed() && it.connections == 1);
         eventually("only the direct connection is left", is_direct).await;
     }
+}
+
+#[tokio::test]
+async fn a_peer_that_names_a_third_party_is_not_vouched_for() {
+    let (a, b) = pair(TransportKind::Net).await;
+    let (peer, other) = (a.control.peer(&b.id()).unwrap(), "/ip4/127.9.9.9/tcp/80".parse().unwrap());
+    let by_name = b.address.to_string().replace("ip4/127.0.0.1", "dns4/localhost").parse().unwrap();
+    assert!(dial_back(&peer, &[b.address.clone(), by_name]).await);
+    assert!(!dial_back(&peer, &[b.address, other]).await && !dial_back(&peer, &[]).await);
 }

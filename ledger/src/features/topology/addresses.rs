@@ -3,7 +3,7 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use super::{NodeRecord, index, registration, service, sponsorship, voters};
+use super::{NodeRecord, index, registration, service, sponsorship};
 use crate::rejection::Rejection;
 use crate::types::{NodeId, period_of};
 use crate::working::{Call, Stop, Working};
@@ -38,15 +38,13 @@ impl ChangeAddresses {
             return Err(Rejection::AlreadyDone("the node is known at these addresses".into()).into());
         }
         record.addresses.clone_from(&self.addresses);
+        // A voter keeps its seats, and dials the others: two that left at once would take their group's quorum with them.
         record.service.is_reachable = is_reachable;
         // The day of a return is none of service, and many a home has another address each day.
         if record.service.is_away() {
             service::came_back(working, &mut record, period_of(working.now))?;
         }
         working.write(NodeRecord::key(node), &record);
-        if !is_reachable && record.voter_seats > 0 {
-            voters::replace(working, node)?;
-        }
         Ok(AddressesChanged { node })
     }
 }

@@ -21,7 +21,7 @@ pub struct Service {
     pub seen: u64,
     /// The first day on which it was away, if it has not been seen since: its places and votes are others' until it is back.
     pub away_since: Option<u64>,
-    /// Whether a validator dialled it at its addresses. Only such nodes lead clusters, vote in sectors or validate.
+    /// Whether a validator dialled it at its addresses. Only such nodes are made leads, voters or validators.
     pub is_reachable: bool,
 }
 

@@ -29,7 +29,7 @@ pub(super) fn name(working: &mut Working<'_>, own: &mut NodeRecord) -> Result<Ve
     Ok(voters)
 }
 
-/// Gives the seats of a node that is away, or that nobody can dial any more, to others that are there; where there is nobody, it keeps them.
+/// Gives the seats of a node that is away to others that are there; where there is nobody, it keeps them.
 pub(super) fn replace(working: &mut Working<'_>, gone: NodeId) -> Result<(), Stop> {
     let sectors = working.globals().counters.next_sector;
     for id in (0..sectors.0).map(SectorId) {

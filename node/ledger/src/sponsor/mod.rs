@@ -18,7 +18,7 @@ use mesh30k_ledger::operation::{Operation, RegisterHost};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::transaction::Transaction;
+use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{AddressPrefix, Multiaddr, Pass, PeerId, PeerInfo, Reply, dial_back};
 use mesh30k_runtime::{clock, roster, supervise};
@@ -42,7 +42,7 @@ pub(crate) struct Asked {
     request: SponsorRequest,
     reply: Reply,
     /// Its place among the requests that are worked on, until it is answered.
-    _pass: Pass,
+    pass: Pass,
 }
 
 impl Sponsoring {
@@ -53,7 +53,7 @@ impl Sponsoring {
 
     /// Has a request answered, at once if too many wait.
     pub(crate) fn ask(&self, peer: PeerId, request: SponsorRequest, reply: Reply, pass: Pass) {
-        if let Err(refused) = self.0.try_send(Asked { peer, request, reply, _pass: pass }) {
+        if let Err(refused) = self.0.try_send(Asked { peer, request, reply, pass }) {
             let busy =
                 SponsorAnswer::Refused("not now: too many wait to be sponsored; ask another validator".to_owned());
             refused.into_inner().reply.send(Bytes::from(encode(&busy)));
@@ -77,22 +77,29 @@ impl SponsorService {
 
     /// Runs until nobody can ask any more.
     pub(crate) async fn run(&mut self) {
-        while let Some(Asked { peer, request, reply, _pass }) = self.asked.recv().await {
-            let answer = self.look_at(peer, request).await.unwrap_or_else(SponsorAnswer::Refused);
-            if matches!(answer, SponsorAnswer::Sponsored(_)) {
-                self.desk.on_sponsored(clock::monotonic());
-            }
-            self.ledger.metrics().conduct.count_sponsoring(match answer {
-                SponsorAnswer::Sponsored(_) => "sponsored",
-                SponsorAnswer::Harder { .. } => "harder",
-                SponsorAnswer::Refused(_) => "refused",
+        while let Some(Asked { peer, request, reply, pass }) = self.asked.recv().await {
+            let (ledger, examined) = (self.ledger.clone(), self.examine(peer, request).await);
+            // A port that says nothing holds up nobody else. Each of these has used a place at the desk, or ends at once.
+            supervise::spawn("sponsoring", async move {
+                let answer = match examined {
+                    Ok(Examined::Earned(asker, signed)) => pay(&ledger, &asker, *signed).await,
+                    Ok(Examined::Harder { tries }) => Ok(SponsorAnswer::Harder { tries }),
+                    Err(reason) => Err(reason),
+                };
+                let answer = answer.unwrap_or_else(SponsorAnswer::Refused);
+                ledger.metrics().conduct.count_sponsoring(match answer {
+                    SponsorAnswer::Sponsored(_) => "sponsored",
+                    SponsorAnswer::Harder { .. } => "harder",
+                    SponsorAnswer::Refused(_) => "refused",
+                });
+                drop(pass);
+                reply.send(Bytes::from(encode(&answer)));
             });
-            reply.send(Bytes::from(encode(&answer)));
         }
     }
 
-    /// Gives the answer, or in words why there is no sponsor. What costs least comes first.
-    async fn look_at(&mut self, peer: PeerId, request: SponsorRequest) -> Result<SponsorAnswer, String> {
+    /// Whether the request has earned a sponsor, or in words why not. What costs least comes first.
+    async fn examine(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Examined, String> {
         let SponsorRequest { mut signed, solution } = request;
         if self.ledger.validator().is_none() {
             return Err("this node is no validator".to_owned());
@@ -109,7 +116,7 @@ impl SponsorService {
         let prefix = AddressPrefix::of(&info.address);
         match self.desk.take(clock::monotonic(), prefix, solution.map_or(0, |solution| solution.tries), terms) {
             Ok(()) => {}
-            Err(Declined::Harder { tries }) => return Ok(SponsorAnswer::Harder { tries }),
+            Err(Declined::Harder { tries }) => return Ok(Examined::Harder { tries }),
             Err(declined) => return Err(declined.to_string()),
         }
         signed.add_sponsor_signature(&self.key);
@@ -120,12 +127,25 @@ impl SponsorService {
         if terms.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
         }
-        check_addresses(&self.ledger, &info, &signed.tx).await?;
-        match self.ledger.submit(*signed) {
-            Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
-            Err(error @ SubmitError::Rejected(_)) => Err(error.to_string()),
-            Err(error) => Err(format!("not now: {error}")),
-        }
+        self.desk.on_sponsored(clock::monotonic());
+        Ok(Examined::Earned(info, signed))
+    }
+}
+
+enum Examined {
+    /// Who asked, and its transaction with the sponsor's signature.
+    Earned(PeerInfo, Box<SignedTransaction>),
+    Harder {
+        tries: u64,
+    },
+}
+
+async fn pay(ledger: &LedgerHandle, asker: &PeerInfo, signed: SignedTransaction) -> Result<SponsorAnswer, String> {
+    check_addresses(ledger, asker, &signed.tx).await?;
+    match ledger.submit(signed) {
+        Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
+        Err(error @ SubmitError::Rejected(_)) => Err(error.to_string()),
+        Err(error) => Err(format!("not now: {error}")),
     }
 }
 
