@@ -410,7 +410,7 @@ fn canonical_all(bytes: &[u8]) {
 }
 
 /// Examples of operations below.
-const KINDS: usize = 61;
+const KINDS: usize = 62;
 
 #[test]
 fn every_example_is_damaged() {

@@ -78,3 +78,14 @@ fn a_command_whose_reader_went_away_ends_without_a_panic() {
     assert_eq!(code(&["node", "config", "--explain"]), Some(0));
     assert_eq!(code(&["node", "config", "--config", "/nowhere.toml"]), Some(1));
 }
+
+#[test]
+fn a_testnet_in_a_folder_of_its_own_needs_no_home() {
+    let home = tempfile::tempdir().unwrap();
+    // Not even root can make a folder there.
+    let shell = Shell::new(home.path()).with("HOME", "/dev/null").with("XDG_DATA_HOME", "/dev/null");
+    let up = shell.start(&["testnet", "up", "--dir", "net", "--nodes", "1", "--validators", "1", "--agents", "2"]);
+    up.wait_for("The mesh forms");
+    assert!(up.said().contains("Other commands will not find"), "{}", up.said());
+    up.interrupt();
+}

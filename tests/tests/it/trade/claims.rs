@@ -140,3 +140,10 @@ pub(crate) fn silence_pays(people: &People<'_>) {
     assert!(people.balance(&third.key) > before);
     assert!(people.done(&["market", "claim", "list"]).contains("No claim is undecided"));
 }
+
+pub(crate) fn only_its_opener_calls_a_task_off(people: &People<'_>) {
+    let opened = people.json(&["task", "open", "hello", "--key", "alice"]);
+    let cancel = |key| ["task", "cancel", opened["escrow"].as_str().unwrap(), "--key", key];
+    people.refused(&cancel("bob"), "escrow");
+    assert!(people.done(&cancel("alice")).contains("what is not paid comes back at"));
+}

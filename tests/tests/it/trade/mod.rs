@@ -21,4 +21,5 @@ fn what_is_bid_claimed_and_contributed_is_paid_as_the_ledger_says() {
     auctions::the_best_bid_does_the_work(&people, &auction);
     claims::a_panel_rules_for_the_worker_and_for_the_opener(&people);
     claims::silence_pays(&people);
+    claims::only_its_opener_calls_a_task_off(&people);
 }
