@@ -36,9 +36,9 @@ test: setup-tests verify ## format, lints, every test, then the whole main job o
 	@$(MESH30K) testnet up --once --json $(ARGS)
 
 .PHONY: soak
-soak: ## what takes too long for `make test`: a mesh beside strangers who do everything at once (needs root)
-	@$(CARGO) build --locked --package mesh30k
-	@$(CARGO) nextest run --locked --package mesh30k-tests --run-ignored only --no-capture $(ARGS)
+soak: ## what takes too long for `make test`: strangers who do everything at once, homes that sleep (needs root)
+	@$(CARGO) build --locked --workspace --lib --bins --tests
+	@$(CARGO) nextest run --locked --workspace --run-ignored only --no-capture $(ARGS)
 
 .PHONY: bench
 bench: ## measure something, beside what a user would take instead (ARGS="registry --runs 5"; ARGS=--help lists all)

@@ -164,11 +164,12 @@ fn foreign_hosts(setup: &Setup) {
     let port = api.port();
     let rebound =
         [format!("evil.example:{port}"), format!("127.0.0.1.evil.example:{port}"), format!("10.0.0.1:{port}")];
-    for host in rebound.iter().map(String::as_str).chain(["127.0.0.1:1", "127.0.0.1", ""]) {
+    for host in rebound.iter().map(String::as_str).chain(["127.0.0.1:", ""]) {
         let (code, text) = http(api, &request("/v1/status", host));
         assert_eq!(code, 403, "Host: {host}: {text}");
     }
-    for host in [api.to_string(), format!("localhost:{port}")] {
+    // The last two are ends of tunnels.
+    for host in [api.to_string(), format!("localhost:{port}"), "127.0.0.1:1".into(), "127.0.0.1".into()] {
         assert_eq!(http(api, &request("/v1/status", &host)).0, 200, "Host: {host}");
     }
 }
