@@ -1,4 +1,4 @@
-//! The bytes of a lane between nodes; and, for the source of the task lane's messages, that lane's bound.
+//! The bytes of a lane between nodes; and, for the sources of their messages, the bounds of two lanes.
 
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../../p2p/src/lane/frame.rs"]
@@ -8,15 +8,17 @@ use bytes::Bytes;
 use frame::{Decoder, Encoder, Frame, FrameError, Kind};
 
 /// The task lane.
-pub const TASK: Bound = Bound;
+pub const TASK: Bound = Bound(1 << 20);
+/// The lane of blocks and snapshots.
+pub const SYNC: Bound = Bound(5 << 20);
 
 /// A lane, as far as its messages ask for it.
-pub struct Bound;
+pub struct Bound(usize);
 
 impl Bound {
     /// As the lane itself has it.
     pub const fn max_body_bytes(&self) -> usize {
-        1 << 20
+        self.0
     }
 }
 

@@ -6,6 +6,8 @@ pub mod event;
 pub mod ledger;
 #[path = "../../../../node/src/sectors/wire.rs"]
 pub mod sectors;
+#[path = "../../../../node/ledger/src/sponsor/puzzle.rs"]
+pub mod sponsor;
 pub mod tasks;
 
 use mesh30k_core::lead::{SectorEntry, SectorNews};
