@@ -37,6 +37,8 @@ const BUDGET_STEPS: u32 = 64;
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 /// How long a peer that read nothing is refused the first times: its machine may have slept.
 const STALLED_PAUSE: Duration = Duration::from_secs(1);
+/// Dials leave from the port listened at only once the listener has found its interfaces; earlier ones make any router look symmetric.
+const LISTEN_FIRST: Duration = Duration::from_millis(100);
 /// Peers dialled at one look for more peers.
 const DISCOVERY_DIALS: usize = 3;
 /// Where nothing is due, the task wakes this often all the same.
@@ -118,7 +120,7 @@ impl Task {
             metrics: wiring.metrics,
         };
         for address in &config.bootstrap {
-            task.add_bootstrap(now, address.clone());
+            task.add_bootstrap(now + LISTEN_FIRST, address.clone());
         }
         task
     }
