@@ -32,6 +32,8 @@ test: setup-tests verify ## format, lints, every test, then the whole main job o
 	@# Binary and tests in one go: whole-system tests start the binary, and the same features are compiled once.
 	@$(CARGO) build --locked --workspace --lib --bins --tests
 	@.tools/dependency-cache.sh save
+	@# The gigabytes of the build go to the disk now, not while the first nodes wait for theirs.
+	@sync
 	@$(CARGO) nextest run --locked --workspace
 	@$(MESH30K) testnet up --once --json $(ARGS)
 

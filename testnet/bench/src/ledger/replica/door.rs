@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mesh30k_consensus::raft::Group;
+use mesh30k_consensus::raft::{Group, ProposeError};
 use mesh30k_runtime::raft::RaftRuntime;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -15,10 +15,19 @@ const ENTRY_PUTS_MAX: usize = 1_000;
 /// Entries on their way at a time. One is on its way to the disks while the next one gathers.
 const ENTRIES_MAX: usize = 2;
 
+/// Why a put has no revision.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PutError {
+    /// It is in no log, and may be put again: this member does not lead, or no majority has answered it lately.
+    NotLeader,
+    /// It may stand or not.
+    Uncertain,
+}
+
 /// A put, and who waits for its revision.
 pub(super) struct Waiting {
     put: Put,
-    done: oneshot::Sender<u64>,
+    done: oneshot::Sender<Result<u64, PutError>>,
 }
 
 /// The clients' side.
@@ -33,11 +42,11 @@ impl Door {
         Self(sender)
     }
 
-    /// Waits until a majority has the value on disk and it is applied here; `None` when it may not be.
-    pub(super) async fn put(&self, put: Put) -> Option<u64> {
+    /// Waits until a majority has the value on disk and it is applied here.
+    pub(super) async fn put(&self, put: Put) -> Result<u64, PutError> {
         let (done, revision) = oneshot::channel();
-        self.0.send(Waiting { put, done }).await.ok()?;
-        revision.await.ok()
+        self.0.send(Waiting { put, done }).await.map_err(|_| PutError::Uncertain)?;
+        revision.await.unwrap_or(Err(PutError::Uncertain))
     }
 }
 
@@ -56,9 +65,11 @@ async fn order(mut waiting: mpsc::Receiver<Waiting>, group: Group<RaftRuntime>) 
                 Err(error) => return tracing::error!(%error, "puts can't be encoded"),
             };
             drop(place);
-            // Who hears nothing does not know whether its value stands.
-            let Ok(proposed) = proposed else { return };
-            let revision = proposed.response.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
+            let revision = match proposed {
+                Ok(proposed) => Ok(proposed.response.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))),
+                Err(ProposeError::NotLeader { .. }) => Err(PutError::NotLeader),
+                Err(_) => Err(PutError::Uncertain),
+            };
             for done in waiting {
                 // Nobody waits any more where the connection is gone.
                 let _ = done.send(revision);

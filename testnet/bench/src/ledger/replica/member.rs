@@ -25,7 +25,7 @@ use mesh30k_runtime::roster::{Roster, SharedRoster, peer_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::door::Door;
+use super::door::{Door, PutError};
 use super::values::{Put, Values};
 
 /// What a validator of the bench has, too.
@@ -141,11 +141,16 @@ fn multiaddr(at: &SocketAddr) -> Result<Multiaddr> {
 async fn put(State(gateway): State<Gateway>, Json(body): Json<PutBody>) -> Result<Json<Value>, StatusCode> {
     let read = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| StatusCode::BAD_REQUEST);
     let put = Put { key: read(&body.key)?, value: read(&body.value)? };
-    let revision = gateway.door.put(put).await.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+    let revision = gateway.door.put(put).await.map_err(|error| match error {
+        PutError::NotLeader => StatusCode::MISDIRECTED_REQUEST,
+        PutError::Uncertain => StatusCode::SERVICE_UNAVAILABLE,
+    })?;
     Ok(Json(json!({ "header": { "member_id": gateway.number.to_string(), "revision": revision.to_string() } })))
 }
 
 async fn status(State(gateway): State<Gateway>) -> Json<Value> {
-    let leader = gateway.group.leader().unwrap_or(0);
+    // Who was elected takes writes only once a majority has its first entry on disk.
+    let is_only_elected = gateway.group.is_leader() && !gateway.group.is_ready_leader();
+    let leader = gateway.group.leader().filter(|_| !is_only_elected).unwrap_or(0);
     Json(json!({ "header": { "member_id": gateway.number.to_string() }, "leader": leader.to_string() }))
 }
