@@ -63,6 +63,6 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
     });
     registry.register_collector(Box::new(CounterCollector(Arc::clone(&hub.counters))));
     let wiring = Wiring { hub: Arc::clone(&hub), commands, reports, events: events_in, metrics, ended: ended.clone() };
-    spawner.spawn("swarm", TaskKind::Vital, Task::new(&config, swarm, wiring).run());
+    spawner.spawn("swarm", TaskKind::Vital, Task::new(&config, swarm, wiring).run(config.listen));
     Ok((Control(Arc::new(Owner { hub, registry, ended })), Events(events)))
 }

@@ -2,6 +2,7 @@
 //! each to whoever decides.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use libp2p::{Multiaddr, PeerId, Swarm};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::address::is_relayed;
+use crate::address::{ip_of, is_relayed};
 use crate::backoff::SplitMix;
 use crate::behaviour::{Behaviour, BehaviourEvent};
 use crate::book::{Book, split_peer};
@@ -37,8 +38,8 @@ const BUDGET_STEPS: u32 = 64;
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 /// How long a peer that read nothing is refused the first times: its machine may have slept.
 const STALLED_PAUSE: Duration = Duration::from_secs(1);
-/// Dials leave from the port listened at only once the listener has found its interfaces; earlier ones make any router look symmetric.
-const LISTEN_FIRST: Duration = Duration::from_millis(100);
+/// How long listeners get to find their interfaces: a machine may have none.
+const INTERFACES_MAX: Duration = Duration::from_millis(250);
 /// Peers dialled at one look for more peers.
 const DISCOVERY_DIALS: usize = 3;
 /// Where nothing is due, the task wakes this often all the same.
@@ -120,7 +121,7 @@ impl Task {
             metrics: wiring.metrics,
         };
         for address in &config.bootstrap {
-            task.add_bootstrap(now + LISTEN_FIRST, address.clone());
+            task.add_bootstrap(now, address.clone());
         }
         task
     }
@@ -143,8 +144,23 @@ impl Task {
         &self.hub.counters.node
     }
 
+    /// Dials leave from the port listened at only once its listener has found an interface; earlier ones make any router look
+    /// symmetric.
+    async fn await_interfaces(&mut self, listen: &[Multiaddr]) {
+        for any in listen.iter().filter_map(ip_of).filter(IpAddr::is_unspecified) {
+            while !self.swarm.listeners().filter_map(ip_of).any(|ip| !ip.is_loopback() && ip.is_ipv4() == any.is_ipv4())
+            {
+                let event = self.swarm.select_next_some().await;
+                self.on_event(event);
+            }
+        }
+    }
+
     /// Runs until shut down.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, listen: Vec<Multiaddr>) {
+        if tokio::time::timeout(INTERFACES_MAX, self.await_interfaces(&listen)).await.is_err() {
+            tracing::debug!("a listener has found no interface yet");
+        }
         let sleep = tokio::time::sleep(Duration::ZERO);
         tokio::pin!(sleep);
         let mut steps = 0_u32;

@@ -4,6 +4,7 @@ mod delegate;
 mod gather;
 mod list;
 mod pipeline;
+mod plan;
 mod steps;
 
 use std::path::Path;
@@ -31,6 +32,10 @@ const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Start events and see how they arrived.
 #[derive(Subcommand)]
 pub(crate) enum Event {
+    /// How soon T can be: the curve of lead against the share that arrives. Starts nothing.
+    #[command(after_help = "Examples: mesh30k event plan\n          \
+                            mesh30k event plan --sure 99.9% --classes C,D")]
+    Plan(EventOptions),
     /// Everybody acts at one instant.
     #[command(after_help = "Examples: mesh30k event cascade --strategy hold --classes A,B,C\n          \
                             mesh30k event cascade --mode wave --sector 0\n          \
@@ -55,7 +60,7 @@ pub(crate) enum Event {
     #[command(after_help = "Examples: mesh30k event pipeline class digest\n          \
                             mesh30k event pipeline A,B:state C:digest D:digest --min-ready 0.9 --go-on")]
     Pipeline(pipeline::PipelineArgs),
-    /// Everybody is told something at one instant, and acknowledges what it was told.
+    /// Everybody is told something, and acknowledges what it was told.
     #[command(after_help = "Example: mesh30k event broadcast \"maintenance at noon\" --sector 0")]
     Broadcast {
         /// What they are told.
@@ -63,7 +68,7 @@ pub(crate) enum Event {
         #[command(flatten)]
         options: EventOptions,
     },
-    /// Everybody, or a sample, answers a question at one instant: their context hash, class or state.
+    /// Everybody, or a sample, answers a question: their context hash, class or state.
     #[command(after_help = "Examples: mesh30k event ask \"what is your context hash?\"\n          \
                             mesh30k event ask state --sample 100 --classes C,D")]
     Ask {
@@ -106,9 +111,13 @@ pub(crate) enum Event {
 /// What all kinds have in common.
 #[derive(Args)]
 pub(crate) struct EventOptions {
-    /// How arrival at T is brought about: hold until T, or throw so that it lands at T.
-    #[arg(long, value_enum, default_value_t = StrategyName::Hold)]
-    strategy: StrategyName,
+    /// How arrival at T is brought about: hold until T, or throw so that it lands at T. When not given: hold; but `ask` and
+    /// `broadcast` wait for no T unless this, --sure or --in-ms asks for one.
+    #[arg(long, value_enum)]
+    strategy: Option<StrategyName>,
+    /// The share that is to arrive at T, such as 99.9%; 100% waits for the slowest and a standby [default: 99%, or 100% of --agents]
+    #[arg(long = "sure", value_name = "SHARE", value_parser = plan::share_ppm)]
+    sure_ppm: Option<u32>,
     /// T is so many milliseconds from now; the earliest feasible instant when not given.
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(0..=86_400_000))]
     in_ms: Option<i64>,
@@ -183,6 +192,7 @@ impl Event {
                 let order = EventOrder { effects, ..options.order(EventKind::Cascade, Vec::new()) };
                 start(session, &options, order)
             }
+            Self::Plan(options) => plan::run(session, &options),
             Self::Gather(gather) => gather.run(session),
             Self::Pipeline(pipeline) => pipeline.run(session),
             Self::Delegate(delegate) => delegate.run(session),
@@ -229,16 +239,20 @@ impl EventOptions {
 
     /// The event these options want.
     fn order(&self, kind: EventKind, payload: Vec<u8>) -> EventOrder {
+        let only_informs =
+            matches!(kind, EventKind::Ask | EventKind::Broadcast) && self.in_ms.is_none() && self.sure_ppm.is_none();
+        let usual = if only_informs { Strategy::AtOnce } else { Strategy::Hold };
         EventOrder {
             kind,
             when: self.when(),
+            sure_ppm: self.sure_ppm,
             sector: self.sector,
             classes: self.classes.clone(),
             capabilities: self.capability.clone(),
             agents: self.agents.clone(),
             payload,
             session: self.session,
-            ..EventOrder::cascade(self.strategy.into())
+            ..EventOrder::cascade(self.strategy.map_or(usual, Strategy::from))
         }
     }
 }
@@ -246,7 +260,7 @@ impl EventOptions {
 fn start(session: &Session, options: &EventOptions, order: EventOrder) -> Result<()> {
     let wallet = session.wallet(&options.key)?;
     let (started, report) = events::run(&wallet, &order, SUMMARY_TIMEOUT)?;
-    if !session.wants_json() {
+    if !session.wants_json() && !report.at_once {
         let plan = &started.plan;
         line(format!(
             "event {}: {} agents, lead {} ms, predicted within the window {}",
@@ -269,6 +283,11 @@ fn print(session: &Session, plan: Option<PlanAnswer>, report: EventReport, told:
         let true_errors_us = truth.map(|rows| rows.iter().map(|row| row.error_us).collect());
         let agreement = agreement_of(&report);
         return json(&Output { plan, report, agreement, true_errors_us });
+    }
+    if report.at_once {
+        line(format!("event {}: {} of {} agents answered", report.event, report.ready, report.enrolled));
+        print_answers(&report, told);
+        return Ok(());
     }
     print_report(&report);
     print_answers(&report, told);

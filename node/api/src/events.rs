@@ -8,8 +8,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlanRequest {
-    /// `hold` or `throw`.
+    /// `hold`, `throw` or `at_once`.
     pub strategy: String,
+    /// The share that is to arrive, parts per million; 99 % when not given, and all where agents are named.
+    #[serde(default)]
+    pub sure_ppm: Option<u32>,
     /// Wanted instant, mesh time in microseconds; the earliest feasible one when neither this nor `in_us` is given.
     #[serde(default)]
     pub at_us: Option<i64>,
@@ -53,9 +56,18 @@ pub struct PlanAnswer {
     pub feasible: bool,
     /// Lead the mesh needs, in microseconds.
     pub needs_us: i64,
+    /// What other leads would give, the shortest first.
+    pub curve: Vec<CurvePoint>,
     /// The agents an event has to name, where they were named or drawn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<AgentId>,
+}
+
+/// A lead, and the share that would arrive with it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CurvePoint {
+    pub lead_ms: u32,
+    pub hit_ppm: u32,
 }
 
 /// Answer to `POST /v1/events`.
@@ -73,6 +85,9 @@ pub struct EventReport {
     pub state: String,
     /// Its instant T in mesh microseconds.
     pub at_us: i64,
+    /// It had no common instant: T is when it was sent, and the errors say how long the agents took.
+    #[serde(default)]
+    pub at_once: bool,
     /// Everybody enrolled at dispatch.
     pub enrolled: u64,
     /// READY at T.

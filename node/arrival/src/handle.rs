@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_core::event::{ClassSet, EventId, GatherRequest, SignedEvent, Strategy};
+use mesh30k_core::event::{ClassSet, DEFAULT_SURE_PPM, EVERYBODY_PPM, EventId, GatherRequest, SignedEvent, Strategy};
 use mesh30k_core::heartbeat::AgentReport;
 use mesh30k_core::registry::{AgentState, Capabilities};
 use mesh30k_core::time::TimeUs;
@@ -60,8 +60,9 @@ impl ArrivalHandle {
         let strategy = match request.strategy.as_str() {
             "hold" => Strategy::Hold,
             "throw" => Strategy::Throw,
+            "at_once" => Strategy::AtOnce,
             other => {
-                let (found, expected) = (other.chars().take(40).collect(), "hold or throw");
+                let (found, expected) = (other.chars().take(40).collect(), "at_once, hold or throw");
                 return Err(EventError::Word { field: "strategy", found, expected });
             }
         };
@@ -79,7 +80,10 @@ impl ArrivalHandle {
         let sample = request.sample.map(|count| (count, random_seed()));
         let from_now = || request.in_us.map(|us| self.0.shared.clock.now().mesh.plus_us(us));
         let target = request.at_us.map(TimeUs).or_else(from_now);
-        self.plan_for(PlanAsk { strategy, target, at_best: request.at_best, selection, sample }).await
+        // A share says little of a few: whoever is called by name is waited for.
+        let sure_ppm =
+            request.sure_ppm.unwrap_or(if request.agents.is_empty() { DEFAULT_SURE_PPM } else { EVERYBODY_PPM });
+        self.plan_for(PlanAsk { strategy, sure_ppm, target, at_best: request.at_best, selection, sample }).await
     }
 
     /// As [`Self::plan`], in types.

@@ -151,7 +151,7 @@ impl Host {
             match action {
                 HostedAction::Reply(reply) => self.send_reply(context, reply, &mut bundles),
                 HostedAction::Record(record) => {
-                    if let Some(error_us) = record.release_error_us() {
+                    if let Some(error_us) = record.release_error_us().filter(|_| record.strategy != Strategy::AtOnce) {
                         context.shared.metrics.observe_release(error_us);
                     }
                     context.shared.harness.note_record(record);

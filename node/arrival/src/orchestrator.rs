@@ -7,8 +7,8 @@ mod watching;
 use std::collections::BTreeMap;
 
 use mesh30k_core::event::{
-    ArrivalParams, ClassSet, DownMessage, EventId, MAX_AHEAD_US, MAX_RUNS, ParentAction, ParentMachine, Prepare, Reach,
-    SignedEvent, UpMessage,
+    ArrivalParams, ClassSet, DownMessage, Event, EventId, MAX_AHEAD_US, MAX_RUNS, ParentAction, ParentMachine, Prepare,
+    Reach, SignedEvent, Strategy, UpMessage,
 };
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
@@ -129,8 +129,7 @@ impl Orchestrator {
         let only = match ask {
             Ask::Plan(plan, _) => topology.sector_of_selection(&plan.selection, &plan.selection.agents),
             Ask::Start(_, Admission::Anyway, _) => return true,
-            // Above the agents nobody needs time to prepare, so nothing is planned.
-            Ask::Start(event, _, _) if event.event.reach != Reach::Agents => return true,
+            Ask::Start(event, _, _) if !needs_lead(&event.event) => return true,
             Ask::Start(event, Admission::InTime, _) => topology.sector_of(&event.event),
         };
         let mut meant = topology.roster().sectors.keys().filter(|sector| only.is_none_or(|one| one == **sector));
@@ -163,13 +162,12 @@ impl Orchestrator {
         if context.topology.selected(&event.event).all(|a| freezes.is_frozen(a.id, a.cluster, now.mesh)) {
             return Err(EventError::Frozen { agents });
         }
-        // Above the agents nobody needs time to prepare.
-        if admission == Admission::InTime && event.event.reach == Reach::Agents {
+        if admission == Admission::InTime && needs_lead(&event.event) {
             self.check_lead_time(context, &event.event, &now)?;
         }
         let (target, expires) = (event.event.target, event.event.expires());
-        let answers = Vec::new();
-        let entry = ReportEntry { target, expires, enrolled, aggregate: None, answers, cancelled: false };
+        let (answers, at_once) = (Vec::new(), event.event.strategy == Strategy::AtOnce);
+        let entry = ReportEntry { target, at_once, expires, enrolled, aggregate: None, answers, cancelled: false };
         context.shared.open_report(id, entry, now.mesh);
         context.shared.metrics.cascades.inc();
         let prepare = Prepare { deadline: event.event.deadline, event, sent_at: now.mesh };
@@ -312,6 +310,11 @@ impl Orchestrator {
     }
 }
 
+/// Above the agents nobody needs time to prepare, and what is sent at once has no T to be ready at.
+fn needs_lead(event: &Event) -> bool {
+    event.reach == Reach::Agents && event.strategy != Strategy::AtOnce
+}
+
 fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
     let event = &event.event;
     let late_us = now.mesh.since_us(event.expires());
@@ -319,7 +322,7 @@ fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
         return Err(EventError::Expired { late_ms: late_us / 1_000 });
     }
     let ahead_us = event.target.since_us(now.mesh);
-    if ahead_us <= 0 {
+    if ahead_us <= 0 && event.strategy != Strategy::AtOnce {
         return Err(EventError::InPast { past_ms: ahead_us.saturating_neg() / 1_000 });
     }
     if ahead_us > MAX_AHEAD_US {

@@ -17,6 +17,7 @@ pub(super) const REPORTS_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct ReportEntry {
     pub(super) target: TimeUs,
+    pub(super) at_once: bool,
     pub(super) expires: TimeUs,
     pub(super) enrolled: [u32; 6],
     pub(super) aggregate: Option<AggregatedAck>,
@@ -127,7 +128,7 @@ impl ReportEntry {
                 class,
                 enrolled: u64::from(counts.enrolled),
                 ready: u64::from(counts.released),
-                late: u64::from(counts.late),
+                late: if self.at_once { 0 } else { u64::from(counts.late) },
                 conflict: u64::from(counts.conflict),
                 transit: u64::from(counts.transit),
             }
@@ -136,6 +137,7 @@ impl ReportEntry {
             event,
             state: state.to_owned(),
             at_us: self.target.0,
+            at_once: self.at_once,
             enrolled: counts.enrolled(),
             ready: counts.ready,
             transit: counts.transit,
@@ -168,6 +170,7 @@ mod tests {
     #[test]
     fn an_event_that_may_come_again_is_never_forgotten_for_another() {
         let entry = |expires| ReportEntry {
+            at_once: false,
             target: TimeUs(expires),
             expires: TimeUs(expires),
             enrolled: [1; 6],
@@ -193,6 +196,7 @@ mod tests {
     #[test]
     fn before_the_first_summary_everybody_enrolled_is_in_transit() {
         let entry = ReportEntry {
+            at_once: false,
             target: TimeUs(1_000),
             expires: TimeUs(5_000),
             enrolled: [3, 0, 2, 0, 0, 0],

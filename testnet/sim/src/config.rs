@@ -106,6 +106,8 @@ pub struct SimConfig {
     pub fault_factor: f64,
     /// Every how many events one has effects; zero for never.
     pub effects_every: u32,
+    /// How long before T an event is sent, microseconds; none for ten seconds, which is also the most.
+    pub lead_us: Option<i64>,
     /// Events are sent at once, for no T ahead, and need no work: what the tree itself takes.
     pub at_once: bool,
     /// A rule broken on purpose.
@@ -129,6 +131,7 @@ impl Default for SimConfig {
             interval_us: 35_000_000,
             fault_factor: 1.0,
             effects_every: 0,
+            lead_us: None,
             at_once: false,
             plant: None,
             threads: 1,

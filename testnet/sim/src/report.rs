@@ -52,6 +52,9 @@ pub struct StrategyReport {
     pub errors: ErrorHistogram,
     /// Releases the plans promised within the window, summed.
     pub predicted_within_10ms: f64,
+    /// The lead that the plans would have chosen, their mean.
+    #[serde(default)]
+    pub planned_lead_us: i64,
     pub classes: BTreeMap<String, Counts>,
     /// Why the rest is outside 10 ms.
     pub misses: BTreeMap<Cause, u64>,
@@ -105,6 +108,7 @@ pub(crate) struct Gathered {
     pub(crate) alive: u64,
     pub(crate) grades: Grades,
     pub(crate) predicted: f64,
+    pub(crate) planned_us: i64,
 }
 
 /// Releases proved, estimated and possible within the window.
@@ -159,6 +163,7 @@ impl Gathered {
             possible: self.grades.possible,
             errors: self.tally.histogram.clone(),
             predicted_within_10ms: self.predicted,
+            planned_lead_us: self.planned_us / self.per_wave.len().max(1) as i64,
             classes: self.tally.classes.iter().map(|(class, counts)| (class.to_string(), *counts)).collect(),
             misses: self.misses,
             per_wave: self.per_wave,

@@ -88,6 +88,7 @@ const fn name(strategy: Strategy) -> &'static str {
     match strategy {
         Strategy::Hold => "hold",
         Strategy::Throw => "throw",
+        Strategy::AtOnce => "at once",
     }
 }
 

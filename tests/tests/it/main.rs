@@ -9,6 +9,7 @@ mod fixtures;
 mod founding;
 mod homes;
 mod join;
+mod lead_times;
 mod market;
 mod netns;
 mod operations;

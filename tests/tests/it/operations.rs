@@ -64,6 +64,7 @@ fn operations_run_from_the_command_line_to_the_agents_and_back() {
     let mut setup = Setup { mesh, shell, home: home.path().to_owned(), machines: 0 };
     setup.machines = number(&setup.json(&["event", "cascade"]), "/report/enrolled");
     assert!(setup.machines >= 40, "{}", setup.machines);
+    plans(&setup);
     gathers(&setup);
     cascades(&setup);
     questions(&setup);
@@ -72,6 +73,13 @@ fn operations_run_from_the_command_line_to_the_agents_and_back() {
     mistakes(&setup);
     frozen_parts_are_shown(&setup);
     a_dead_node_stays_in_the_denominator(&mut setup);
+}
+
+fn plans(setup: &Setup) {
+    let needs_us = |sure| number(&setup.json(&["event", "plan", "--sure", sure]), "/needs_us");
+    assert!(needs_us("50%") < needs_us("100%"));
+    let drawn = setup.says(&["event", "plan"]);
+    assert!(drawn.matches("← T").count() == 1 && drawn.lines().count() > 8, "{drawn}");
 }
 
 fn gathers(setup: &Setup) {
@@ -130,7 +138,9 @@ fn questions(setup: &Setup) {
     assert_eq!(number(&sample, "/agreement/differing"), 0, "all act by the same rules: {sample}");
     let heard = number(&sample, "/agreement/agreeing") + number(&sample, "/agreement/silent");
     assert_eq!(heard, 10, "{sample}");
-    let classes = setup.json(&["event", "ask", "class"]);
+    assert_eq!(sample["report"]["at_us"], sample["plan"]["now_us"], "a question waits for no T: {sample}");
+    let classes = setup.json(&["event", "ask", "class", "--strategy", "hold"]);
+    assert!(number(&classes, "/report/at_us") > number(&classes, "/plan/now_us"), "unless it is told to: {classes}");
     assert!(number(&classes, "/agreement/divergence_ppm") > 0, "classes differ: {classes}");
     let shown = setup.says(&["event", "ask", "class"]);
     assert!(shown.contains("agreement: ") && shown.contains("differ"), "{shown}");

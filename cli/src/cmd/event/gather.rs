@@ -110,7 +110,7 @@ pub(super) fn sentence(advice: &Advice) -> String {
 }
 
 /// A decimal number with at most `digits` after the point, in units of the last of them.
-fn fixed(text: &str, digits: u32) -> Option<u64> {
+pub(super) fn fixed(text: &str, digits: u32) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let are_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if whole.is_empty() || !are_digits(whole) || !are_digits(part) || part.len() > digits as usize {

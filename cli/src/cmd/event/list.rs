@@ -4,7 +4,7 @@ use anyhow::Result;
 use mesh30k_api::events::EventReport;
 use mesh30k_ledger::types::TimeMs;
 
-use crate::output::{from_now, json, table};
+use crate::output::{from_now, json, or_dash, table};
 use crate::session::Session;
 
 pub(super) fn run(session: &Session) -> Result<()> {
@@ -15,7 +15,8 @@ pub(super) fn run(session: &Session) -> Result<()> {
     let now = session.now()?;
     let row = |event: &EventReport| {
         let at = TimeMs(u64::try_from(event.at_us / 1_000).unwrap_or_default());
-        let (within, agents) = (event.estimated_within_10ms.to_string(), event.enrolled.to_string());
+        let (within, agents) =
+            (or_dash((!event.at_once).then_some(event.estimated_within_10ms)), event.enrolled.to_string());
         vec![event.event.to_string(), from_now(now, at), event.state.clone(), agents, within]
     };
     let rows = events.iter().map(row).collect();

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_core::event::{ClassSet, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session, Strategy};
+use mesh30k_core::event::{
+    ClassSet, DEFAULT_SURE_PPM, Event, EventId, EventKind, Reach, SUMMARY_AFTER, Session, Strategy,
+};
 use mesh30k_core::registry::Capabilities;
 use mesh30k_core::time::MeshTimeUs;
 use mesh30k_ledger::codec::encode;
@@ -19,9 +21,9 @@ use crate::harness::ReleaseRow;
 use crate::transactions::HexBody;
 
 /// Added to the earliest feasible instant: signing and submitting take a moment, and the plan is a moment old by then.
-pub const EVENT_SLACK_US: i64 = 150_000;
-/// The best instant is asked for so often: what the mesh needs may grow between the plan and the start,
-const BEST_TRIES: u32 = 3;
+pub const EVENT_SLACK_US: i64 = 25_000;
+/// The same for the further tries of an event that was held up on its way, by a tunnel or a busy machine,
+const RETRY_SLACKS_US: [i64; 2] = [400_000, 1_500_000];
 /// and this is how a node says so.
 const TOO_NEAR_NOW: u16 = 409;
 /// The longest one request waits for a report; longer waits ask again.
@@ -94,6 +96,8 @@ pub struct EventOrder {
     pub strategy: Strategy,
     /// T.
     pub when: When,
+    /// The share that is to arrive at T, parts per million; none for the node's default.
+    pub sure_ppm: Option<u32>,
     /// Only this sector; none means the whole mesh.
     pub sector: Option<SectorId>,
     /// Only these classes; empty means all but humans, or all when agents are named.
@@ -136,6 +140,7 @@ impl EventOrder {
             kind: EventKind::Cascade,
             strategy,
             when: When::Best,
+            sure_ppm: None,
             sector: None,
             classes: Vec::new(),
             capabilities: Vec::new(),
@@ -155,7 +160,9 @@ impl EventOrder {
             strategy: match self.strategy {
                 Strategy::Hold => "hold".to_owned(),
                 Strategy::Throw => "throw".to_owned(),
+                Strategy::AtOnce => "at_once".to_owned(),
             },
+            sure_ppm: self.sure_ppm,
             at_us: None,
             in_us: match self.when {
                 When::Best => None,
@@ -175,10 +182,12 @@ impl EventOrder {
         let mut nonce = [0; 32];
         getrandom::fill(&mut nonce).map_err(|error| EventsError::NoRandomness(error.to_string()))?;
         let mut event = self.kind.event(self.strategy, MeshTimeUs(at_us), self.payload.clone(), &nonce);
-        let after_us = i64::try_from(self.summary_after.as_micros()).unwrap_or(i64::MAX);
+        // What is sent at once is worked on after T. The summary comes with the last answer, so only silence costs this time.
+        let work_us = if self.strategy == Strategy::AtOnce { plan.needs_us } else { 0 };
+        let after_us = i64::try_from(self.summary_after.as_micros()).unwrap_or(i64::MAX).saturating_add(work_us);
         event.deadline = event.target.plus_us(after_us);
         // Late answers are of interest for at least three times as long as the summary may take.
-        let ttl_ms = u32::try_from(self.summary_after.as_millis().saturating_mul(3)).unwrap_or(u32::MAX);
+        let ttl_ms = u32::try_from(after_us.saturating_mul(3) / 1_000).unwrap_or(u32::MAX);
         event.ttl_ms = event.ttl_ms.max(ttl_ms).min(TTL_MS_MAX);
         event.effects = self.effects;
         event.priority = self.priority;
@@ -200,14 +209,13 @@ impl EventOrder {
     }
 
     /// T, given what the mesh says it can do.
-    fn target_us(&self, plan: &PlanAnswer) -> Result<i64, EventsError> {
+    fn target_us(&self, plan: &PlanAnswer, slack_us: i64) -> Result<i64, EventsError> {
         match self.when {
             // Nobody has to prepare anything.
             _ if self.reach != Reach::Agents => Ok(plan.now_us.saturating_add(CONFIRM_AHEAD_US)),
-            When::Best => Ok(plan.earliest_us.saturating_add(EVENT_SLACK_US)),
-            When::In { if_near: IfNear::Best, .. } => {
-                Ok(plan.at_us.max(plan.earliest_us.saturating_add(EVENT_SLACK_US)))
-            }
+            _ if self.strategy == Strategy::AtOnce => Ok(plan.now_us),
+            When::Best => Ok(plan.earliest_us.saturating_add(slack_us)),
+            When::In { if_near: IfNear::Best, .. } => Ok(plan.at_us.max(plan.earliest_us.saturating_add(slack_us))),
             When::In { if_near: IfNear::Refuse, .. } if !plan.feasible => Err(EventsError::TooSoon {
                 needs_ms: plan.needs_us.saturating_add(999).div_euclid(1_000),
                 has_ms: plan.at_us.saturating_sub(plan.now_us).div_euclid(1_000),
@@ -233,25 +241,28 @@ pub fn plan(client: &ApiClient, order: &EventOrder) -> Result<PlanAnswer, Events
 /// When it is refused or the wanted instant is too near.
 pub fn start(wallet: &Wallet, order: &EventOrder) -> Result<Started, EventsError> {
     let takes_best = matches!(order.when, When::Best | When::In { if_near: IfNear::Best, .. });
-    let mut tries = if takes_best { BEST_TRIES } else { 1 };
-    loop {
-        tries -= 1;
-        match start_once(wallet, order) {
-            Err(EventsError::Client(ClientError::Refused(problem))) if tries > 0 && problem.status == TOO_NEAR_NOW => {}
-            other => return other,
+    let mut started = start_once(wallet, order, EVENT_SLACK_US);
+    for slack_us in RETRY_SLACKS_US {
+        match &started {
+            Err(EventsError::Client(ClientError::Refused(problem))) if takes_best && problem.status == TOO_NEAR_NOW => {
+                started = start_once(wallet, order, slack_us);
+            }
+            _ => break,
         }
     }
+    started
 }
 
-fn start_once(wallet: &Wallet, order: &EventOrder) -> Result<Started, EventsError> {
+fn start_once(wallet: &Wallet, order: &EventOrder, slack_us: i64) -> Result<Started, EventsError> {
     let plan = plan(wallet.client(), order)?;
-    let at_us = order.target_us(&plan)?;
+    let at_us = order.target_us(&plan, slack_us)?;
     let event = order.event(at_us, &plan)?;
     let signed = match order.session {
         Some(session) => event.sign_by_session(wallet.context(), wallet.key(), session),
         None => event.sign(wallet.context(), wallet.key()),
     };
-    let goes = matches!(order.when, When::In { if_near: IfNear::Go, .. });
+    let goes = matches!(order.when, When::In { if_near: IfNear::Go, .. })
+        || order.sure_ppm.is_some_and(|ppm| ppm < DEFAULT_SURE_PPM);
     let path = if goes { "/v1/events?anyway=true" } else { "/v1/events" };
     let accepted: EventAccepted = wallet.client().post(path, &HexBody { hex: hex::encode(encode(&signed)) })?;
     Ok(Started { id: accepted.id, plan, at_us })
@@ -279,8 +290,9 @@ pub fn show(client: &ApiClient, id: EventId) -> Result<EventReport, EventsError>
 /// When the node can't be asked, or there is no summary in time.
 pub fn wait(client: &ApiClient, started: &Started, timeout: Duration) -> Result<EventReport, EventsError> {
     let timeout_us = i64::try_from(timeout.as_micros()).unwrap_or(i64::MAX);
-    let end_us =
-        wall_us().saturating_add(started.at_us.saturating_sub(started.plan.now_us).max(0)).saturating_add(timeout_us);
+    let end_us = wall_us()
+        .saturating_add(started.at_us.saturating_sub(started.plan.now_us).max(started.plan.needs_us))
+        .saturating_add(timeout_us);
     loop {
         let left_us = end_us.saturating_sub(wall_us());
         if left_us <= 0 {
@@ -345,6 +357,7 @@ mod tests {
             enrolled: 600,
             feasible,
             needs_us: 900_000,
+            curve: Vec::new(),
             agents: Vec::new(),
         }
     }
@@ -355,18 +368,18 @@ mod tests {
         let within = |us, if_near| order(When::In { us, if_near });
         // As the node answers: the wanted instant where there is one, and for `at_best` the earliest when that is too near.
         let near = PlanAnswer { at_us: 1_200_000, ..plan(false) };
-        let refused = within(200_000, IfNear::Refuse).target_us(&near).unwrap_err().to_string();
+        let refused = within(200_000, IfNear::Refuse).target_us(&near, EVENT_SLACK_US).unwrap_err().to_string();
         for part in ["needs 900 ms", "has 200 ms", "1970-01-01 00:00:01.900 UTC", "400000 ppm", "--at-best", "--anyway"]
         {
             assert!(refused.contains(part), "{part} not in {refused}");
         }
-        assert_eq!(within(200_000, IfNear::Go).target_us(&near).unwrap(), 1_200_000);
+        assert_eq!(within(200_000, IfNear::Go).target_us(&near, EVENT_SLACK_US).unwrap(), 1_200_000);
         let best = 1_900_000 + EVENT_SLACK_US;
-        assert_eq!(within(200_000, IfNear::Best).target_us(&plan(true)).unwrap(), best);
+        assert_eq!(within(200_000, IfNear::Best).target_us(&plan(true), EVENT_SLACK_US).unwrap(), best);
         let far = PlanAnswer { at_us: 3_000_000, ..plan(true) };
-        assert_eq!(within(2_000_000, IfNear::Refuse).target_us(&far).unwrap(), 3_000_000);
-        assert_eq!(within(2_000_000, IfNear::Best).target_us(&far).unwrap(), 3_000_000);
-        assert_eq!(order(When::Best).target_us(&plan(true)).unwrap(), best);
+        assert_eq!(within(2_000_000, IfNear::Refuse).target_us(&far, EVENT_SLACK_US).unwrap(), 3_000_000);
+        assert_eq!(within(2_000_000, IfNear::Best).target_us(&far, EVENT_SLACK_US).unwrap(), 3_000_000);
+        assert_eq!(order(When::Best).target_us(&plan(true), EVENT_SLACK_US).unwrap(), best);
     }
 
     #[test]

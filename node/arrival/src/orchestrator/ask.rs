@@ -1,6 +1,6 @@
 //! What the rest of the node may want of the orchestrator.
 
-use mesh30k_core::event::{EventId, SignedEvent, Strategy};
+use mesh30k_core::event::{DEFAULT_SURE_PPM, EventId, SignedEvent, Strategy};
 use mesh30k_core::time::TimeUs;
 use tokio::sync::oneshot;
 
@@ -12,6 +12,8 @@ use mesh30k_api::events::PlanAnswer;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanAsk {
     pub strategy: Strategy,
+    /// The share that is to arrive, parts per million.
+    pub sure_ppm: u32,
     /// The wanted T; none for the earliest that can be kept.
     pub target: Option<TimeUs>,
     /// When that is too near, the earliest.
@@ -25,7 +27,14 @@ impl PlanAsk {
     /// The earliest instant for everybody but people.
     #[must_use]
     pub fn everybody(strategy: Strategy) -> Self {
-        Self { strategy, target: None, at_best: false, selection: Selection::default(), sample: None }
+        Self {
+            strategy,
+            sure_ppm: DEFAULT_SURE_PPM,
+            target: None,
+            at_best: false,
+            selection: Selection::default(),
+            sample: None,
+        }
     }
 }
 

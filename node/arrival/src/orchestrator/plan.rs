@@ -1,39 +1,50 @@
 //! Which T can be kept, by what the coordinators reported of their sectors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_core::event::{Event, InvalidEvent, MAX_NAMED_AGENTS, ParentMachine, PlanError, PlanInputs, plan, sample};
+use mesh30k_core::event::{
+    ClassSet, Event, HIT_GRID_MS, InvalidEvent, MAX_NAMED_AGENTS, ParentMachine, PlanError, PlanInputs, plan, sample,
+};
 use mesh30k_core::time::TimeUs;
-use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
+use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, SectorId};
 
 use super::super::context::Context;
 use super::super::refusal::{EventError, ppm};
 use super::super::topology::Selection;
 use super::super::view::Now;
 use super::{Orchestrator, PlanAsk};
-use mesh30k_api::events::PlanAnswer;
+use mesh30k_api::events::{CurvePoint, PlanAnswer};
 
 /// From a plan to the event's arrival at the orchestrator: reading, signing, submitting.
-const PLAN_SLACK_US: i64 = 250_000;
+const PLAN_SLACK_US: i64 = 2_000;
+/// An event is refused when T is too near even for this share: it was held up on its way, or never planned.
+const ADMITTED_PPM: u32 = 950_000;
 
 impl Orchestrator {
     /// Plans an event without starting it.
     pub(super) fn plan(&self, context: &Context, ask: &PlanAsk) -> Result<PlanAnswer, EventError> {
         let now = context.clock.now().mesh;
         let selection = &ask.selection;
+        let agents = agents_to_name(context, ask)?;
+        let meant = Selection { agents: agents.clone(), ..selection.clone() };
         let request = PlanInputs {
             target: ask.target,
-            classes: selection.classes,
+            classes: class_set(context.topology.matching(&meant).map(|agent| agent.class)),
+            sure_ppm: ask.sure_ppm,
             strategy: ask.strategy,
             weight_milli: 0,
             slack_us: PLAN_SLACK_US,
         };
-        let agents = agents_to_name(context, ask)?;
-        let enrolled = if agents.is_empty() { context.topology.matching(selection).count() } else { agents.len() };
+        let enrolled = context.topology.matching(&meant).count();
         if enrolled == 0 {
             return Err(EventError::EmptySet);
         }
         let sector = context.topology.sector_of_selection(selection, &agents);
+        let (report, params) = (self.planner(sector).lead_time_report(now), &context.rules.params);
+        let curve = HIT_GRID_MS.map(|lead_ms| CurvePoint {
+            lead_ms,
+            hit_ppm: ppm(request.predicted_hit(&report, i64::from(lead_ms) * 1_000)),
+        });
         let answer = |earliest: TimeUs, at: TimeUs, hit: f64, feasible: bool, needs_us: i64| PlanAnswer {
             now_us: now.0,
             earliest_us: earliest.0,
@@ -42,12 +53,12 @@ impl Orchestrator {
             enrolled: enrolled as u64,
             feasible,
             needs_us,
+            curve: curve.to_vec(),
             agents: agents.clone(),
         };
-        let report = self.planner(sector).lead_time_report(now);
-        let planned = match plan(now, &report, &request) {
+        let planned = match plan(now, &report, params, &request) {
             Err(PlanError::InsufficientLead { .. }) if ask.at_best => {
-                plan(now, &report, &PlanInputs { target: None, ..request })
+                plan(now, &report, params, &PlanInputs { target: None, ..request })
             }
             planned => planned,
         };
@@ -61,11 +72,12 @@ impl Orchestrator {
         }
     }
 
-    /// Whether T of an event leaves everybody the lead time it needs.
+    /// Whether T of an event leaves nearly everybody the lead time it needs.
     pub(super) fn check_lead_time(&self, context: &Context, event: &Event, now: &Now) -> Result<(), EventError> {
         let request = PlanInputs {
             target: Some(event.target),
-            classes: event.classes,
+            classes: class_set(context.topology.selected(event).map(|agent| agent.class)),
+            sure_ppm: ADMITTED_PPM,
             strategy: event.strategy,
             weight_milli: event.weight_milli,
             slack_us: 0,
@@ -77,6 +89,11 @@ impl Orchestrator {
     fn planner(&self, sector: Option<SectorId>) -> &ParentMachine {
         sector.and_then(|sector| self.planners.get(&sector)).unwrap_or(&self.mesh)
     }
+}
+
+/// The classes that occur: nobody waits for a slow one of which no agent is meant.
+fn class_set(classes: impl Iterator<Item = AgentClass>) -> ClassSet {
+    ClassSet::of(&Vec::from_iter(classes.collect::<BTreeSet<_>>()))
 }
 
 /// The agents an event has to name: those asked for by name or drawn; nobody when it means all that match.

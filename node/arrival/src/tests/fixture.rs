@@ -279,6 +279,7 @@ impl Trio {
 pub(super) fn request(strategy: &str) -> PlanRequest {
     PlanRequest {
         strategy: strategy.to_owned(),
+        sure_ppm: None,
         at_us: None,
         in_us: None,
         at_best: false,

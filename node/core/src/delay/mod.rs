@@ -12,9 +12,9 @@ mod tail;
 
 pub use errors::{ERROR_EDGES_US, ErrorHistogram};
 pub use growth::LeadGrowth;
-pub use model::{DelayModel, DelaySummary, MAX_DOWN_STREAK, MAX_LEAD_US, MIN_SAMPLES, kappa};
+pub use model::{DelayModel, DelaySummary, MAX_DOWN_STREAK, MIN_SAMPLES, kappa};
 pub use normal::within_probability;
-pub use prior::ClassPrior;
+pub use prior::{ClassPrior, MAX_LEAD_US};
 pub(crate) use ring::quantile;
 pub use ring::{QuantileRing, RING_LEN};
 pub use tail::{ClassTail, TAIL_BUCKETS, TailReading};

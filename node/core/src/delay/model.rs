@@ -1,7 +1,7 @@
 //! One child's delay: rings of one-way delay and of normalised processing, and the lead computed from them.
 
 use super::path::{ABSURD_US, PathRing};
-use super::prior::ClassPrior;
+use super::prior::{ClassPrior, MAX_LEAD_US};
 use super::ring::{QuantileRing, quantile};
 use super::tail::TailReading;
 use crate::clock::ClockEstimate;
@@ -9,8 +9,6 @@ use crate::time::{LocalTimeUs, MeshTimeUs};
 
 /// Fewest samples before a child's own figures replace those of its class.
 pub const MIN_SAMPLES: usize = 16;
-/// Longest lead ever granted to one child: beyond, waiting for it would cost all others more than missing it.
-pub const MAX_LEAD_US: f64 = 6_000_000.0;
 /// Spreads above its median that a way seldom takes: of an exponential queue one in fifty takes more.
 const WAY_SPREADS: f64 = 2.0;
 /// Spreads above its median that a way hardly ever takes: of an exponential queue one in a thousand takes more.
@@ -52,6 +50,8 @@ pub struct DelaySummary {
     pub work_us: f64,
     /// Its 0.9 quantile above the median, a millisecond at least.
     pub work_spread_us: f64,
+    /// Longest lead of its class.
+    pub lead_max_us: f64,
     /// True once both rings carry [`MIN_SAMPLES`].
     pub warm: bool,
 }
@@ -144,36 +144,39 @@ impl DelayModel {
             delivery_us: (u_mid + doubled * DELIVERY_SPREADS * u_spread).clamp(0.0, MAX_LEAD_US),
             work_us: kappa * b_mid,
             work_spread_us: (kappa * b_spread).max(MIN_SPREAD_US),
+            lead_max_us: prior.lead_max_us,
             warm: u.is_some() && own_work,
         }
     }
 
-    /// L_p = m + max(z_C(p) + c, 1/2) s, bounded by [`MAX_LEAD_US`]: from dispatch to ARMED.
+    /// L_p = m + max(z_C(p) + c, 1/2) s, bounded by its class: from dispatch to ARMED.
     #[must_use]
     pub fn lead_us(&self, summary: &DelaySummary, tail: &TailReading, p: f64) -> f64 {
-        self.above_median_us((summary.median_us, summary.spread_us), tail, p)
+        self.above_median_us((summary.median_us, summary.spread_us), tail, p).min(summary.lead_max_us)
     }
 
     /// The same for the work alone, with the class's tail of works: how long before T it begins when the prepare is there.
     #[must_use]
     pub fn start_us(&self, summary: &DelaySummary, works: &TailReading, p: f64) -> f64 {
-        self.above_median_us((summary.work_us, summary.work_spread_us), works, p)
+        self.above_median_us((summary.work_us, summary.work_spread_us), works, p).min(summary.lead_max_us)
     }
 
     fn above_median_us(&self, (median_us, spread_us): (f64, f64), tail: &TailReading, p: f64) -> f64 {
         let z = (tail.quantile(p) + self.correction).max(0.5);
         let lead = median_us + z * spread_us;
-        if lead.is_finite() { lead.clamp(0.0, MAX_LEAD_US) } else { MAX_LEAD_US }
+        if lead.is_finite() { lead.max(0.0) } else { f64::MAX }
     }
 
     /// Probability of being ARMED within `lead_us` of dispatch: the inverse of [`Self::lead_us`].
     #[must_use]
     pub fn armed_probability(&self, summary: &DelaySummary, tail: &TailReading, lead_us: f64) -> f64 {
-        // Half of all D lie above m, and m is measured directly: below it the pooled tail says nothing.
-        if lead_us < summary.median_us {
-            return (0.5 * lead_us / summary.median_us.max(1.0)).clamp(0.0, 0.5);
+        let z = |us: f64| (us - summary.median_us) / summary.spread_us;
+        if lead_us >= summary.median_us {
+            return tail.share_below(z(lead_us) - self.correction).max(0.5);
         }
-        tail.share_below((lead_us - summary.median_us) / summary.spread_us - self.correction)
+        // The pooled tail knows only the upper half. Delays are about log-normal: m / k is as rare as k m.
+        let mirrored_us = summary.median_us * summary.median_us / lead_us.max(f64::MIN_POSITIVE);
+        (1.0 - tail.share_below(z(mirrored_us))).min(0.5)
     }
 
     /// Conformal step after a wave, `missed` when the work took longer than [`Self::start_us`] gave it:

@@ -15,8 +15,14 @@ pub struct ClassPrior {
     pub work_us: f64,
     /// Its 0.9 quantile above the median.
     pub work_spread_us: f64,
+    /// Longest lead that one of them is granted.
+    pub lead_max_us: f64,
 }
 
+/// Longest lead ever granted to one machine: beyond, waiting for it would cost all others more than missing it.
+pub const MAX_LEAD_US: f64 = 6_000_000.0;
+/// People take part only where they are asked for, and may take minutes.
+const PEOPLE_LEAD_MAX_US: f64 = 600_000_000.0;
 /// How many samples the assumed tail is worth against measured ones.
 const TAIL_WEIGHT: f64 = 50.0;
 /// z quantiles of calm links with log-normal work.
@@ -39,7 +45,8 @@ impl ClassPrior {
             AgentClass::E => (110_000.0, 200_000.0, 80_000.0, 50_000.0),
             AgentClass::F => (50_000.0, 50_000.0, 8_000_000.0, 20_000_000.0),
         };
-        Self { delay_us, delay_spread_us, work_us, work_spread_us }
+        let lead_max_us = if matches!(class, AgentClass::F) { PEOPLE_LEAD_MAX_US } else { MAX_LEAD_US };
+        Self { delay_us, delay_spread_us, work_us, work_spread_us, lead_max_us }
     }
 
     /// The tail of works a lead starts with: log-normal, rarely a pause.

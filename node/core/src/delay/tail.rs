@@ -124,16 +124,19 @@ impl TailReading {
         low + (upper_edge(index) - low) * share
     }
 
-    /// Share of samples at or below z, taken bucket by bucket (a lower bound inside z's own bucket).
+    /// Share of samples at or below z: the inverse of [`Self::quantile`].
     #[must_use]
     pub fn share_below(&self, z: f64) -> f64 {
         let total = self.weight();
         if total <= 0.0 || z.is_nan() {
             return 0.0;
         }
-        let whole = edges().partition_point(|edge| *edge <= z);
-        let below = whole.checked_sub(1).and_then(|last| self.cumulative.get(last)).copied().unwrap_or(0.0);
-        (below / total).clamp(0.0, 1.0)
+        let index = edges().partition_point(|edge| *edge <= z);
+        let Some(upto) = self.cumulative.get(index) else { return 1.0 };
+        let before = |list: &[f64]| index.checked_sub(1).and_then(|last| list.get(last)).copied().unwrap_or(0.0);
+        let (below, low) = (before(&self.cumulative), before(edges()));
+        let inside = ((z - low) / (upper_edge(index) - low)).clamp(0.0, 1.0);
+        ((below + (upto - below) * inside) / total).clamp(0.0, 1.0)
     }
 
     fn weight(&self) -> f64 {

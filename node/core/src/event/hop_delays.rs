@@ -3,14 +3,24 @@
 use std::collections::VecDeque;
 
 use crate::delay::{QuantileRing, quantile};
-use crate::time::MeshTimeUs;
+use crate::time::{MeshTimeUs, round_us};
 
 /// Older ones say nothing of now: a mesh that forms takes seconds, and reports of an idle one are few.
 const WINDOW_US: i64 = 120_000_000;
 /// So many are kept, however old.
 const FEWEST: usize = 8;
-/// Of the delays so many are shorter than what is planned with.
-const SHARE: f64 = 0.999;
+/// Delay assumed before anything was measured, and what is added to a long one: a timer may wake that late.
+const UNMEASURED_US: f64 = 10_000.0;
+const TICK_US: f64 = 1_000.0;
+
+/// The way to a child.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Hop {
+    /// The median: what a forecast reckons with. The worst delays of all stages hardly ever meet in one event.
+    pub(super) usual_us: i64,
+    /// What hardly any takes longer than: what a deadline reckons with.
+    pub(super) long_us: i64,
+}
 
 /// The delays of one child.
 #[derive(Clone, Debug, Default)]
@@ -35,9 +45,16 @@ impl HopDelays {
         }
     }
 
+    pub(super) fn hop(&self) -> Hop {
+        Hop {
+            usual_us: round_us(quantile(self.ring.sorted(), 0.5).unwrap_or(UNMEASURED_US)),
+            long_us: round_us(self.long_us().unwrap_or(UNMEASURED_US) + TICK_US),
+        }
+    }
+
     /// What hardly any takes longer than, microseconds; nothing before the first.
-    pub(super) fn long_us(&self) -> Option<f64> {
-        quantile(self.ring.sorted(), SHARE)
+    fn long_us(&self) -> Option<f64> {
+        quantile(self.ring.sorted(), 0.999)
     }
 }
 

@@ -4,12 +4,15 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::Scope;
 
+use super::hop_delays::Hop;
 use super::spec::{CLASSES, ClassSet, Strategy};
 use crate::time::MeshTimeUs;
 
-/// Leads at which the hit curve is given, milliseconds.
-pub const HIT_GRID_MS: [u32; 16] =
-    [5, 10, 20, 40, 80, 150, 250, 400, 600, 900, 1_400, 2_000, 3_000, 5_000, 8_000, 15_000];
+/// Leads at which the hit curve is given, milliseconds: a fifth apart where machines arrive, wider for people.
+pub const HIT_GRID_MS: [u32; 32] = [
+    5, 10, 20, 35, 50, 70, 90, 115, 145, 180, 220, 270, 330, 400, 480, 570, 680, 820, 1_000, 1_300, 1_700, 2_300,
+    3_200, 4_500, 6_500, 10_000, 15_000, 25_000, 45_000, 90_000, 200_000, 600_000,
+];
 
 /// What lead time the agents of one class below a parent need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -21,7 +24,7 @@ pub struct ClassLeadTime {
     /// Lead with which all of them that are up can be thrown to: their largest median, microseconds.
     pub throw_us: i64,
     /// Expected hits in thousandths of an agent, by lead, at [`HIT_GRID_MS`].
-    pub hits_milli: [u32; 16],
+    pub hits_milli: [u32; HIT_GRID_MS.len()],
     /// Expected hits of a throw in thousandths, given enough lead.
     pub throw_hits_milli: u32,
 }
@@ -44,29 +47,25 @@ impl ClassLeadTime {
     #[must_use]
     pub fn hits(&self, lead_us: i64) -> f64 {
         let lead_ms = lead_us as f64 / 1_000.0;
-        let mut below = (0.0, 0.0);
-        for (at_ms, hits) in HIT_GRID_MS.iter().zip(&self.hits_milli) {
-            let above = (f64::from(*at_ms), f64::from(*hits));
-            if lead_ms < above.0 {
-                let share = ((lead_ms - below.0) / (above.0 - below.0)).clamp(0.0, 1.0);
-                return (below.1 + (above.1 - below.1) * share) / 1_000.0;
-            }
-            below = above;
-        }
-        below.1 / 1_000.0
+        let point = |at: usize| Some((f64::from(*HIT_GRID_MS.get(at)?), f64::from(*self.hits_milli.get(at)?)));
+        let next = HIT_GRID_MS.partition_point(|at_ms| f64::from(*at_ms) <= lead_ms);
+        let below = next.checked_sub(1).and_then(point).unwrap_or((0.0, 0.0));
+        let Some(above) = point(next) else { return below.1 / 1_000.0 };
+        let share = ((lead_ms - below.0) / (above.0 - below.0)).clamp(0.0, 1.0);
+        (below.1 + (above.1 - below.1) * share) / 1_000.0
     }
 
-    /// Adds a child's class, which needs `hop_us` more from here.
-    pub fn merge_shifted(&mut self, child: &Self, hop_us: i64) {
+    /// Adds a child's class, which is a `hop` away.
+    fn merge_shifted(&mut self, child: &Self, hop: Hop) {
         self.agents = self.agents.saturating_add(child.agents);
         if child.agents > 0 {
-            self.hold_us = self.hold_us.max(child.hold_us.saturating_add(hop_us));
-            self.throw_us = self.throw_us.max(child.throw_us.saturating_add(hop_us));
+            self.hold_us = self.hold_us.max(child.hold_us.saturating_add(hop.long_us));
+            self.throw_us = self.throw_us.max(child.throw_us.saturating_add(hop.long_us));
         }
         for (own, at_ms) in self.hits_milli.iter_mut().zip(HIT_GRID_MS) {
-            let lead_us = i64::from(at_ms).saturating_mul(1_000).saturating_sub(hop_us);
+            let lead_us = i64::from(at_ms).saturating_mul(1_000).saturating_sub(hop.usual_us);
             let hits = if lead_us > 0 { child.hits(lead_us) } else { 0.0 };
-            *own = own.saturating_add((hits * 1_000.0) as u32);
+            *own = own.saturating_add((hits * 1_000.0).round() as u32);
         }
         self.throw_hits_milli = self.throw_hits_milli.saturating_add(child.throw_hits_milli);
     }
@@ -88,7 +87,7 @@ impl LeadTimeReport {
     #[must_use]
     pub fn needed_us(&self, classes: ClassSet, strategy: Strategy) -> i64 {
         let of = |s: &ClassLeadTime| match strategy {
-            Strategy::Hold => s.hold_us,
+            Strategy::Hold | Strategy::AtOnce => s.hold_us,
             Strategy::Throw => s.throw_us,
         };
         self.selected(classes).filter(|s| s.agents > 0).map(of).max().unwrap_or(0)
@@ -106,10 +105,10 @@ impl LeadTimeReport {
         self.agents(ClassSet::MACHINES).saturating_sub(self.down)
     }
 
-    /// Adds a child's report, which needs `hop_us` more from here.
-    pub fn merge_shifted(&mut self, child: &Self, hop_us: i64) {
+    /// Adds a child's report, which is a `hop` away.
+    pub(super) fn merge_shifted(&mut self, child: &Self, hop: Hop) {
         for (own, theirs) in self.classes.iter_mut().zip(&child.classes) {
-            own.merge_shifted(theirs, hop_us);
+            own.merge_shifted(theirs, hop);
         }
         self.warm = self.warm.saturating_add(child.warm);
         self.down = self.down.saturating_add(child.down);

@@ -40,7 +40,7 @@ pub fn miss_cause(
         return None;
     }
     Some(match strategy {
-        Strategy::Throw => MissCause::DelaySpread,
+        Strategy::Throw | Strategy::AtOnce => MissCause::DelaySpread,
         Strategy::Hold if armed_error_us.is_some_and(|armed| armed > omega_us) => MissCause::LeadTooShort,
         Strategy::Hold => {
             let woken_late_us = clock_error_us.map_or(0, |clock_us| error_us.saturating_sub(clock_us));

@@ -41,7 +41,7 @@ pub use miss::{MissCause, miss_cause};
 pub use params::ArrivalParams;
 pub use parent::{Enrolment, MAX_CHILDREN, MAX_RUNS, ParentAction, ParentCounters, ParentMachine};
 pub use pipeline::{FIRST_GATHER_US, MAX_STAGES, Pipeline, PipelineError, PipelineNext, gathered_text};
-pub use plan::{Plan, PlanError, PlanInputs, plan};
+pub use plan::{DEFAULT_SURE_PPM, EVERYBODY_PPM, Plan, PlanError, PlanInputs, plan};
 pub use sample::sample;
 pub use session::Session;
 pub use slot::{AgentSlot, Release, SlotState};

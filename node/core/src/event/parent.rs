@@ -25,9 +25,6 @@ const REPORT_PERIOD_US: i64 = 1_000_000;
 const REPORT_AGAIN_US: i64 = 15_000_000;
 /// A child's report older than this promises nothing any more; an idle one reports each fifteen seconds, and one may be lost.
 const REPORT_STALE_US: i64 = 35_000_000;
-/// Delay to a child assumed before anything was measured, and what is added to a measured one: a timer may wake that late.
-const FIRST_HOP_US: f64 = 10_000.0;
-const HOP_EXTRA_US: f64 = 1_000.0;
 /// Samples above this are not delays but outages.
 const MAX_HOP_US: f64 = 5_000_000.0;
 /// Allowance for aggregating itself.
@@ -275,10 +272,10 @@ impl ParentMachine {
     #[must_use]
     pub fn lead_time_report(&self, now: MeshTimeUs) -> LeadTimeReport {
         let mut sum = LeadTimeReport::empty(self.scope, now);
-        for (id, child) in &self.children {
+        for child in self.children.values() {
             let Some((received, report)) = &child.report else { continue };
             if now.since_us(*received) <= REPORT_STALE_US {
-                sum.merge_shifted(report, self.hop_us(*id));
+                sum.merge_shifted(report, child.delays.hop());
             } else {
                 for (own, theirs) in sum.classes.iter_mut().zip(&report.classes) {
                     own.agents = own.agents.saturating_add(theirs.agents);
@@ -294,7 +291,7 @@ impl ParentMachine {
     /// # Errors
     /// See [`plan`].
     pub fn plan(&self, now: MeshTimeUs, request: &PlanInputs) -> Result<Plan, PlanError> {
-        plan(now, &self.lead_time_report(now), request)
+        plan(now, &self.lead_time_report(now), &self.params, request)
     }
 
     /// What was dropped.
@@ -311,8 +308,7 @@ impl ParentMachine {
 
     /// Time to plan for the way to a child.
     fn hop_us(&self, child: Scope) -> i64 {
-        let measured = self.children.get(&child).and_then(|child| child.delays.long_us()).unwrap_or(FIRST_HOP_US);
-        crate::time::round_us(measured + HOP_EXTRA_US)
+        self.children.get(&child).map_or_else(|| HopDelays::default().hop(), |child| child.delays.hop()).long_us
     }
 
     /// Answers for the agents of the children that were heard of lately.

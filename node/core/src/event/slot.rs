@@ -68,6 +68,7 @@ impl AgentSlot {
         match self.strategy {
             Strategy::Throw if self.effects && now > self.target => None,
             Strategy::Throw => self.release(now > self.target),
+            Strategy::AtOnce => self.release(false),
             Strategy::Hold => self.poll(now),
         }
     }

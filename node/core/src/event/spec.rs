@@ -30,6 +30,8 @@ pub enum Strategy {
     Hold,
     /// Send at T minus the median and let it land.
     Throw,
+    /// No common instant: T is when it was sent, and each answers as soon as it can.
+    AtOnce,
 }
 
 /// What kind of act an event is: for filtering and audit, it grants nothing.

@@ -1,9 +1,9 @@
 //! Event machines: agents never early, never twice; folds conserve; denominators complete; planning says what it needs.
 
 use mesh30k_core::event::{
-    AgentSlot, AggregatedAck, ArrivalParams, ClassSet, DownMessage, Enrolment, Event, EventId, InvalidEvent,
-    LeadTimeReport, MAX_NAMED_AGENTS, ParentAction, ParentMachine, PlanError, PlanInputs, Prepare, Reach, Session,
-    SignedEvent, SlotState, Slowest, Strategy as Way, Tally, UpMessage, Verb,
+    AgentSlot, AggregatedAck, ArrivalParams, ClassSet, DownMessage, Enrolment, Event, EventId, HIT_GRID_MS,
+    InvalidEvent, LeadTimeReport, MAX_NAMED_AGENTS, ParentAction, ParentMachine, PlanError, PlanInputs, Prepare, Reach,
+    Session, SignedEvent, SlotState, Slowest, Strategy as Way, Tally, UpMessage, Verb,
 };
 use mesh30k_core::time::{LocalTimeUs, MeshTimeUs};
 use mesh30k_ledger::codec;
@@ -270,14 +270,19 @@ fn a_child_whose_counts_cannot_be_true_is_taken_as_silent() {
 #[test]
 fn too_little_lead_names_what_is_needed_and_what_would_be_hit() {
     let mut parent = ParentMachine::new(Scope::Global, ArrivalParams::default());
-    let request =
-        PlanInputs { target: None, classes: ClassSet::MACHINES, strategy: Way::Hold, weight_milli: 0, slack_us: 0 };
+    let request = PlanInputs {
+        target: None,
+        classes: ClassSet::MACHINES,
+        strategy: Way::Hold,
+        sure_ppm: 1_000_000,
+        weight_milli: 0,
+        slack_us: 0,
+    };
     assert_eq!(parent.plan(MeshTimeUs(0), &request), Err(PlanError::Nobody));
     let mut report = LeadTimeReport::empty(sector(0), MeshTimeUs(0));
     report.classes[1].agents = 10;
     report.classes[1].hold_us = 200_000;
-    report.classes[1].hits_milli =
-        [0, 0, 0, 0, 1_000, 5_000, 9_900, 9_900, 9_900, 9_900, 9_900, 9_900, 9_900, 9_900, 9_900, 9_900];
+    report.classes[1].hits_milli = HIT_GRID_MS.map(|ms| (ms.saturating_sub(60) * 55).min(9_900));
     parent.on_lead_times(MeshTimeUs(500), report);
     let plan = parent.plan(MeshTimeUs(1_000), &request).unwrap();
     assert!(plan.needs_us >= 201_000 && plan.predicted_hit > 0.5, "{plan:?}");
@@ -290,6 +295,37 @@ fn too_little_lead_names_what_is_needed_and_what_would_be_hit() {
         other => panic!("{other:?}"),
     }
     assert_eq!(parent.lead_time_report(MeshTimeUs(60_000_000)).down, 10, "a silent child promises nothing");
+}
+
+#[test]
+fn neither_a_few_slow_nor_the_dead_nor_one_stall_keep_everybody_waiting() {
+    // Of 1,100 agents 100 are dead, 997 need up to 400 ms and three need four seconds.
+    let mut report = LeadTimeReport::empty(sector(0), MeshTimeUs(0));
+    report.classes[1].agents = 1_100;
+    report.classes[1].hold_us = 6_000_000;
+    report.classes[1].hits_milli =
+        HIT_GRID_MS.map(|ms| if ms < 4_000 { ms.min(400) * 997_000 / 400 } else { 1_000_000 });
+    let mut parent = ParentMachine::new(Scope::Global, ArrivalParams::default());
+    let now = MeshTimeUs(5_000_000);
+    for way_us in [0, 0, 2_000_000, 0] {
+        parent.on_lead_times(now, LeadTimeReport { sent_at: now.minus_us(way_us), ..report.clone() });
+    }
+    let plan = |sure_ppm| {
+        let request = PlanInputs {
+            target: None,
+            classes: ClassSet::MACHINES,
+            strategy: Way::Hold,
+            sure_ppm,
+            weight_milli: 0,
+            slack_us: 0,
+        };
+        parent.plan(now, &request).unwrap()
+    };
+    let [usual, surer, all] = [990_000, 999_000, 1_000_000].map(plan);
+    assert!((395_000..=400_000).contains(&usual.needs_us), "{usual:?}");
+    assert!((0.90..0.91).contains(&usual.predicted_hit), "the dead stay in the denominator: {usual:?}");
+    assert!((4_000_000..=4_500_000).contains(&surer.needs_us), "{surer:?}");
+    assert!(all.needs_us > 7_900_000, "{all:?}");
 }
 
 fn tally_of(parts: &[(u32, u32, u32)], error: i64, agent: u64) -> Tally {

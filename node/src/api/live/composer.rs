@@ -103,6 +103,8 @@ pub(super) fn now(state: &ApiState) -> TimeUs {
 
 pub(super) fn events(member: &Member) -> Vec<EventReport> {
     let mut events = member.arrival.newest_reports(EVENTS);
+    // Without a common instant there is nothing to show around T.
+    events.retain(|event| !event.at_once);
     events.iter_mut().for_each(|event| event.answers.truncate(ANSWERS));
     events
 }

@@ -117,7 +117,8 @@ pub(crate) fn run_cascades(
 impl World<'_> {
     /// Runs to the end of the last event; returns when that was.
     fn drive(&mut self, progress: &(dyn Fn(StrategyKind, u32) + Sync)) -> i64 {
-        let ahead_us = if self.config.at_once { 0 } else { AHEAD_US };
+        let ahead_us =
+            if self.config.at_once { 0 } else { self.config.lead_us.map_or(AHEAD_US, |us| us.clamp(0, AHEAD_US)) };
         for (index, plan) in self.plans.iter().enumerate() {
             self.agenda.push(plan.target_us - ahead_us, Happening::Dispatch(index as u32));
         }

@@ -1,8 +1,8 @@
 //! Events: started by the open loop, followed by the truth, counted once everybody had their say.
 
 use mesh30k_core::event::{
-    ClassSet, Enrolment, Event, EventId, HostPrepare, PlanError, PlanInputs, Prepare, Reach, SignedEvent, Strategy,
-    Verb, class_index,
+    ClassSet, DEFAULT_SURE_PPM, Enrolment, Event, EventId, HostPrepare, PlanInputs, Prepare, Reach, SignedEvent,
+    Strategy, Verb, class_index,
 };
 use mesh30k_core::hosted::{AgentEnvironment as _, HarnessRecord};
 use mesh30k_core::time::MeshTimeUs;
@@ -36,17 +36,16 @@ impl World<'_> {
         let now = MeshTimeUs(self.now_us);
         let strategy = self.kind.of_event();
         let ask = PlanInputs {
-            target: Some(target),
+            target: None,
+            sure_ppm: DEFAULT_SURE_PPM,
             classes: ClassSet::MACHINES,
             strategy,
             weight_milli: plan.weight_milli,
             slack_us: 0,
         };
-        let predicted_hit = match self.orchestrator.plan(now, &ask) {
-            Ok(plan) => plan.predicted_hit,
-            Err(PlanError::InsufficientLead { predicted_hit, .. }) => predicted_hit,
-            Err(PlanError::Nobody) => 0.0,
-        };
+        let report = self.orchestrator.lead_time_report(now);
+        let predicted_hit = ask.predicted_hit(&report, target.since_us(now));
+        self.gathered.planned_us += self.orchestrator.plan(now, &ask).map_or(0, |plan| plan.needs_us);
         let event = self.signed_event(index, strategy);
         let id = event.event.id;
         let mut slots = vec![Slot::default(); self.config.agents as usize];

@@ -9,7 +9,7 @@ use super::{LeadMachine, Member};
 use crate::clock::ClockEstimate;
 #[cfg(doc)]
 use crate::delay::DelayModel;
-use crate::delay::{ClassPrior, DelaySummary, MAX_LEAD_US};
+use crate::delay::{ClassPrior, DelaySummary};
 use crate::time::{MeshTimeUs, round_us};
 
 /// A timer may wake this late.
@@ -66,7 +66,7 @@ pub(super) struct Reading {
 impl Reading {
     /// What it needs from dispatch to ARMED when its work begins `start_us` before T.
     pub(super) fn lead_us(&self, start_us: f64) -> f64 {
-        (self.summary.delivery_us + start_us).min(MAX_LEAD_US)
+        (self.summary.delivery_us + start_us).min(self.summary.lead_max_us)
     }
 }
 

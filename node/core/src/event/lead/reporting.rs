@@ -84,20 +84,22 @@ impl LeadMachine {
             report.warm = report.warm.saturating_add(u32::from(is_machine && !down && summary.warm));
             report.down = report.down.saturating_add(u32::from(is_machine && down));
             let Some(clock) = reading.clock.filter(|_| !down && !self.frozen.contains(id)) else { continue };
-            let g = self.params.hold_margin_us.saturating_add(TICK_US);
             let hedge = survey.hedge(*id, member.link.host, member.link.class, false);
             let lead_us = reading.lead_us(hedge.map_or(reading.start_us, |h| h.start_us));
-            needs.hold_us = needs.hold_us.max(round_us(lead_us).saturating_add(g));
+            needs.hold_us = needs.hold_us.max(round_us(lead_us).saturating_add(TICK_US));
             let throw_us = round_us(summary.median_us).saturating_add(TICK_US);
             needs.throw_us = needs.throw_us.max(throw_us);
             let omega = self.params.omega_us as f64;
             let in_window = within_probability(clock.sigma_us, omega);
+            let mut alone = 0.0;
             for (slot, at_ms) in needs.hits_milli.iter_mut().zip(HIT_GRID_MS) {
-                let given_us = f64::from(at_ms) * 1_000.0 - g as f64;
-                let alone = member.delay.armed_probability(&summary, tail, given_us);
+                let given_us = f64::from(at_ms) * 1_000.0 - TICK_US as f64;
+                if alone < 1.0 {
+                    alone = member.delay.armed_probability(&summary, tail, given_us);
+                }
                 let saved = if hedge.is_some() && given_us >= lead_us { STANDBY_SAVES } else { 0.0 };
                 let hit = in_window * (alone + (1.0 - alone) * saved);
-                *slot = slot.saturating_add((hit * 1_000.0) as u32);
+                *slot = slot.saturating_add((hit * 1_000.0).round() as u32);
             }
             let deviation = (summary.spread_us / NORMAL_Q90).hypot(clock.sigma_us);
             let thrown = within_probability(deviation, omega);

@@ -271,7 +271,7 @@ impl LeadMachine {
                     let start_us = hedged_start_us.unwrap_or(reading.start_us);
                     LeadTime::of_hold(reading, start_us, self.params.hold_margin_us)
                 }
-                Strategy::Throw => LeadTime::of_throw(reading),
+                Strategy::Throw | Strategy::AtOnce => LeadTime::of_throw(reading),
             };
             let slot = floor(run.target.minus_us(lead_time.told_us), BUCKET_US);
             run.queue.entry((slot, member.link.host)).or_default().push((*id, lead_time.start_us));

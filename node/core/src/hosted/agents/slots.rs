@@ -9,7 +9,7 @@ use super::super::rounds::round_us;
 use super::{HostedAgents, bump};
 use crate::clock::guarded_target;
 use crate::delay::kappa;
-use crate::event::{AgentAnswer, AgentSlot, AnswerBody, ConflictKind, EventId, SlotRight, SlotState};
+use crate::event::{AgentAnswer, AgentSlot, AnswerBody, ConflictKind, EventId, SlotRight, SlotState, Strategy};
 use crate::time::LocalTimeUs;
 
 /// Slots of all events at one host, its agents' own and those they stand by for.
@@ -209,9 +209,13 @@ impl<H: Environment> HostedAgents<H> {
 
     fn released(&mut self, now_us: i64, key: SlotKey, now: LocalTimeUs, late: bool) -> Option<HostedAction> {
         let cluster = self.slots.get(&key)?.cluster;
-        let target = self.staged.get(&key.event)?.target;
+        let staged = *self.staged.get(&key.event)?;
         if let Some(delay_us) = self.agents.get_mut(&key.agent)?.around.return_us(now_us) {
-            let leaves_us = leaves_us(target.0, self.host, now_us.saturating_add(delay_us));
+            let ready_us = now_us.saturating_add(delay_us);
+            let leaves_us = match staged.strategy {
+                Strategy::Hold | Strategy::Throw => leaves_us(staged.target.0, self.host, ready_us),
+                Strategy::AtOnce => ready_us,
+            };
             let body = AnswerBody::Released { event: key.event, released: now, late };
             let answer = AgentAnswer { agent: key.agent, slot: key.slot, body };
             self.plan(leaves_us, Item::Leave { cluster, ready_us: leaves_us, answer });

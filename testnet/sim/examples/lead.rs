@@ -1,0 +1,43 @@
+//! The lead that plans choose, beside the shortest that would have done: the same events on the same measured delays, lived again
+//! with other leads. `cargo run --release -p mesh30k-sim --example lead -- [agents] [events]`.
+
+use mesh30k_sim::{Scenario, SimConfig, SimError, StrategyKind};
+
+const WANTED: f64 = 0.99;
+const BISECTIONS: u32 = 5;
+
+/// The share that arrived with this lead, and the lead that the plans would have chosen.
+fn live(config: &SimConfig, lead_us: i64) -> Result<(f64, i64), SimError> {
+    let report = mesh30k_sim::run(&SimConfig { lead_us: Some(lead_us), ..config.clone() })?;
+    let Some(run) = report.strategies.values().next() else { return Ok((0.0, 0)) };
+    let enrolled = run.counts.enrolled as f64;
+    let (share, foretold) = (run.counts.within_10ms as f64 / enrolled, run.predicted_within_10ms / enrolled);
+    println!("{:>6} ms  arrived {:6.2} %  foretold {:6.2} %", lead_us / 1_000, share * 100.0, foretold * 100.0);
+    Ok((share, run.planned_lead_us))
+}
+
+fn main() -> Result<(), SimError> {
+    let number = |index: usize| std::env::args().nth(index).and_then(|text| text.parse().ok());
+    let config = SimConfig {
+        waves: number(2).unwrap_or(5),
+        scenario: Scenario::Replayed,
+        strategies: vec![StrategyKind::HoldHedge],
+        ..SimConfig::of_size(number(1).unwrap_or(30_000))
+    };
+    let (_, planned_us) = live(&config, 10_000_000)?;
+    let (mut short_us, mut enough_us) = (0, 2 * planned_us);
+    for _ in 0..BISECTIONS {
+        let lead_us = i64::midpoint(short_us, enough_us);
+        if live(&config, lead_us)?.0 >= WANTED {
+            enough_us = lead_us;
+        } else {
+            short_us = lead_us;
+        }
+    }
+    if enough_us == 2 * planned_us {
+        println!("planned {} ms; twice as much does not bring 99 %", planned_us / 1_000);
+    } else {
+        println!("planned {} ms; in hindsight {} ms bring 99 %", planned_us / 1_000, enough_us / 1_000);
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! What plans foretell beside what happens, by true time, on 560 agents in eight processes.
+
+use std::time::Duration;
+
+use mesh30k_api::client::ApiClient;
+use mesh30k_api::client::events::{self, EventOrder, IfNear, When};
+use mesh30k_api::client::wallet::Wallet;
+use mesh30k_core::event::{EventKind, Strategy};
+use mesh30k_testnet::layout::OPERATOR;
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::Stopwatch;
+
+const EVENTS: u32 = 20;
+const LEADS_MS: [i64; 7] = [150, 300, 450, 525, 600, 700, 850];
+const SUMMARY_MAX: Duration = Duration::from_secs(30);
+
+/// Means over the events of one lead; shares in per cent.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pooled {
+    lead_ms: f64,
+    arrived: f64,
+    foretold: f64,
+}
+
+impl Pooled {
+    fn add(&mut self, operator: &Wallet, nodes: &[ApiClient], when: When) {
+        let order = EventOrder { when, ..EventOrder::cascade(Strategy::Hold) };
+        let (started, report) = events::run(operator, &order, SUMMARY_MAX).unwrap();
+        let releases = events::truth(nodes, started.id).unwrap().unwrap();
+        let within = releases.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+        self.lead_ms += (started.at_us - started.plan.now_us) as f64 / 1e3 / f64::from(EVENTS);
+        self.arrived += 100.0 * within as f64 / report.enrolled as f64 / f64::from(EVENTS);
+        self.foretold += f64::from(started.plan.predicted_hit_ppm) / 1e4 / f64::from(EVENTS);
+    }
+}
+
+/// How long all answers took, and when the slowest agent had its own: the way back is in the first only.
+fn ask(operator: &Wallet, nodes: &[ApiClient]) -> (u128, i64) {
+    let (kind, payload) = (EventKind::Ask, b"state".to_vec());
+    let order = EventOrder { kind, payload, sample: Some(100), ..EventOrder::cascade(Strategy::AtOnce) };
+    let asked = Stopwatch::start();
+    let (started, _) = events::run(operator, &order, SUMMARY_MAX).unwrap();
+    let took_ms = asked.elapsed().as_millis();
+    let releases = events::truth(nodes, started.id).unwrap().unwrap();
+    (took_ms, releases.iter().map(|row| row.error_us / 1_000).max().unwrap())
+}
+
+#[test]
+#[ignore = "160 events on a quiet machine, four minutes: `make soak ARGS=lead_times::`"]
+fn the_default_t_is_near_and_what_is_foretold_happens() {
+    let mesh = TestMesh::start(8, 4, 600);
+    let operator = mesh.wallet(OPERATOR, 1);
+    let nodes: Vec<ApiClient> = mesh.numbers().into_iter().map(|number| mesh.api(number)).collect();
+    let (mut default, mut ladder) = (Pooled::default(), [Pooled::default(); LEADS_MS.len()]);
+    for _ in 0..EVENTS {
+        default.add(&operator, &nodes, When::Best);
+        for (pooled, ms) in ladder.iter_mut().zip(LEADS_MS) {
+            pooled.add(&operator, &nodes, When::In { us: ms * 1_000, if_near: IfNear::Go });
+        }
+    }
+    ladder.iter().for_each(|pooled| eprintln!("asked for  {pooled:.2?}"));
+    eprintln!("by default {default:.2?}");
+    eprintln!("ask, ms (all answers, slowest agent): {:?}", [(); 9].map(|()| ask(&operator, &nodes)));
+    for pooled in ladder {
+        let points = if pooled.lead_ms < 290.0 { 5.0 } else { 2.0 };
+        assert!((pooled.arrived - pooled.foretold).abs() <= points, "{pooled:?}");
+    }
+    assert!(default.arrived >= 99.0, "{default:?}");
+    let shortest = ladder.iter().find(|pooled| pooled.arrived >= 99.0).unwrap_or(&default);
+    assert!(default.lead_ms <= 1.3 * shortest.lead_ms, "{default:?} beside {shortest:?}");
+}
