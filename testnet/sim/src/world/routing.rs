@@ -105,7 +105,7 @@ impl World<'_> {
         let actions = match message {
             UpMessage::LeadTimes(report) => {
                 parent.on_lead_times(now, *report);
-                return;
+                Vec::new()
             }
             UpMessage::Aggregate(fold) => parent.on_aggregate(now, *fold),
         };
