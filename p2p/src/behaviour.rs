@@ -34,7 +34,7 @@ const CONNECTION_EVENTS: usize = 32;
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
     pub(crate) refused: allow_block_list::Behaviour<allow_block_list::BlockedPeers>,
-    places: places::Behaviour,
+    pub(crate) places: places::Behaviour,
     pub(crate) limits: connection_limits::Behaviour,
     memory: memory_connection_limits::Behaviour,
     identify: identify::Behaviour,
@@ -68,7 +68,6 @@ impl Behaviour {
 
 fn connection_limits(limits: &Limits) -> connection_limits::ConnectionLimits {
     connection_limits::ConnectionLimits::default()
-        .with_max_pending_incoming(Some(limits.pending_inbound_max))
         .with_max_pending_outgoing(Some(limits.pending_outbound_max))
         .with_max_established(Some(limits.connections_max))
         .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER))

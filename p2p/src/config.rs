@@ -30,7 +30,8 @@ pub struct Limits {
     /// Established inbound connections, validators' apart. Strangers leave a quarter free for members, and those of one address range (a /24, or
     /// a /48 of IPv6; loopback is none) have an eighth.
     pub inbound_max: u32,
-    /// Inbound connections still shaking hands; those of one address range are an eighth of it.
+    /// Inbound connections still shaking hands; those of one address range are an eighth of it. As many again are kept for the addresses of
+    /// registered nodes, and for those of validators.
     pub pending_inbound_max: u32,
     /// Dials under way.
     pub pending_outbound_max: u32,

@@ -23,6 +23,7 @@ mod error;
 mod events;
 mod gossip;
 mod identity;
+mod known_hosts;
 mod lane;
 mod metrics;
 mod places;

@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
-use libp2p::swarm::behaviour::{ConnectionClosed, ListenFailure};
+use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished, ListenFailure};
 use libp2p::swarm::{
     ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
     dummy,
 };
 use libp2p::{Multiaddr, PeerId};
 
+use crate::address::ip_of;
 use crate::address_prefix::AddressPrefix;
 use crate::clock::{self, Instant};
 use crate::config::Limits;
-use crate::remote::{Remote, Standings, is_range};
+use crate::known_hosts::KnownHosts;
+use crate::remote::{Remote, Standing, Standings, is_range};
 use crate::shares::{Pool, Shares};
 
 /// Of the places for inbound connections, strangers of one address range have one in so many; and so have handshakes of one range.
@@ -33,7 +35,7 @@ const MEMBERS_PART: usize = 4;
 /// Why a connection was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoPlace {
-    #[error("too many handshakes with this address range, at a time or in a minute")]
+    #[error("too many handshakes, in all or with this address range")]
     Handshakes,
     #[error("no place left for a connection of this peer or its address range")]
     Connections,
@@ -42,12 +44,13 @@ pub(crate) enum NoPlace {
 /// Inbound connections, by where they come from.
 #[derive(Debug)]
 struct Places {
-    handshakes_of_range: usize,
+    /// For each standing.
+    handshakes_max: usize,
     shares: Shares,
-    handshakes: HashMap<ConnectionId, AddressPrefix>,
+    handshakes: HashMap<ConnectionId, (Standing, AddressPrefix)>,
     /// Since when the minute runs, and what it has seen.
     minute: Option<Instant>,
-    of_minute: HashMap<AddressPrefix, usize>,
+    of_minute: HashMap<(Standing, AddressPrefix), usize>,
     connections: HashMap<ConnectionId, (PeerId, AddressPrefix)>,
 }
 
@@ -56,7 +59,7 @@ impl Places {
         let (inbound, handshakes) = (size(limits.inbound_max), size(limits.pending_inbound_max));
         let of_strangers = inbound.saturating_sub(inbound / MEMBERS_PART).max(1);
         Self {
-            handshakes_of_range: (handshakes / RANGE_PART).max(1),
+            handshakes_max: handshakes,
             // A peer's own connections are counted in both directions, elsewhere.
             shares: Shares {
                 of_peer: usize::MAX,
@@ -71,22 +74,38 @@ impl Places {
         }
     }
 
-    fn on_handshake(&mut self, now: Instant, id: ConnectionId, prefix: AddressPrefix) -> Result<(), NoPlace> {
+    /// Takes one of the places that are for everybody, or else one kept for the `standing` that its address is known to have.
+    fn on_handshake(
+        &mut self,
+        now: Instant,
+        id: ConnectionId,
+        prefix: AddressPrefix,
+        standing: impl FnOnce() -> Standing,
+    ) -> Result<(), NoPlace> {
         if self.minute.is_none_or(|since| now.saturating_duration_since(since) >= MINUTE) {
             self.minute = Some(now);
             self.of_minute.clear();
         }
-        let (at_once_max, in_minute_max) = match is_range(prefix) {
-            true => (self.handshakes_of_range, HANDSHAKES_PER_MINUTE),
-            false => (usize::MAX, LOCAL_HANDSHAKES_PER_MINUTE),
+        self.begin(id, Standing::Stranger, prefix).or_else(|_| self.begin(id, standing(), prefix))
+    }
+
+    fn begin(&mut self, id: ConnectionId, kept_for: Standing, prefix: AddressPrefix) -> Result<(), NoPlace> {
+        let (at_once_max, in_minute_max) = match (is_range(prefix), kept_for) {
+            (false, _) => (usize::MAX, LOCAL_HANDSHAKES_PER_MINUTE),
+            // Registering is cheap, address ranges are not.
+            (true, Standing::Member) => (1, HANDSHAKES_PER_MINUTE),
+            (true, _) => ((self.handshakes_max / RANGE_PART).max(1), HANDSHAKES_PER_MINUTE),
         };
-        let at_once = self.handshakes.values().filter(|one| **one == prefix).count();
-        let in_minute = self.of_minute.entry(prefix).or_default();
-        if at_once >= at_once_max || *in_minute >= in_minute_max {
+        let alike = || self.handshakes.values().filter(|(standing, _)| *standing == kept_for);
+        if alike().count() >= self.handshakes_max || alike().filter(|(_, of)| *of == prefix).count() >= at_once_max {
+            return Err(NoPlace::Handshakes);
+        }
+        let in_minute = self.of_minute.entry((kept_for, prefix)).or_default();
+        if *in_minute >= in_minute_max {
             return Err(NoPlace::Handshakes);
         }
         *in_minute = in_minute.saturating_add(1);
-        self.handshakes.insert(id, prefix);
+        self.handshakes.insert(id, (kept_for, prefix));
         Ok(())
     }
 
@@ -122,12 +141,20 @@ fn size(limit: u32) -> usize {
 /// Refuses inbound connections that find no place.
 pub(crate) struct Behaviour {
     places: Places,
+    hosts: KnownHosts,
     standings: Standings,
 }
 
 impl Behaviour {
     pub(crate) fn new(limits: &Limits, standings: Standings) -> Self {
-        Self { places: Places::new(limits), standings }
+        Self { places: Places::new(limits), hosts: KnownHosts::default(), standings }
+    }
+
+    /// Handshakes from this host may be that peer's.
+    pub(crate) fn expect_from(&mut self, peer: PeerId, address: &Multiaddr) {
+        if let Some(host) = ip_of(address) {
+            self.hosts.note(peer, host, &self.standings);
+        }
     }
 }
 
@@ -141,7 +168,8 @@ impl NetworkBehaviour for Behaviour {
         _: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<(), ConnectionDenied> {
-        self.places.on_handshake(clock::now(), id, AddressPrefix::of(remote)).map_err(ConnectionDenied::new)
+        let standing = || ip_of(remote).map_or(Standing::Stranger, |host| self.hosts.standing(host, &self.standings));
+        self.places.on_handshake(clock::now(), id, AddressPrefix::of(remote), standing).map_err(ConnectionDenied::new)
     }
 
     fn handle_established_inbound_connection(
@@ -169,6 +197,14 @@ impl NetworkBehaviour for Behaviour {
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        // At the end, too: a newcomer comes as a stranger.
+        if let FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, endpoint, .. })
+        | FromSwarm::ConnectionClosed(ConnectionClosed { peer_id, endpoint, .. }) = event
+            && !endpoint.is_relayed()
+            && self.standings.of(&peer_id) > Standing::Stranger
+        {
+            self.expect_from(peer_id, endpoint.get_remote_address());
+        }
         match event {
             FromSwarm::ConnectionClosed(ConnectionClosed { connection_id, .. })
             | FromSwarm::ListenFailure(ListenFailure { connection_id, .. }) => self.places.on_end(&connection_id),
@@ -191,7 +227,6 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::remote::Standing;
 
     /// Standings that change: whoever is in the set is registered.
     fn registered() -> (Arc<Mutex<BTreeSet<PeerId>>>, Standings) {
@@ -208,7 +243,7 @@ mod tests {
         let mut ids = (0..).map(ConnectionId::new_unchecked);
         let mut connect = |peer, range| {
             let id = ids.next().unwrap();
-            places.on_handshake(clock::now(), id, AddressPrefix::V4([range; 3])).unwrap();
+            places.on_handshake(clock::now(), id, AddressPrefix::V4([range; 3]), Standing::default).unwrap();
             places.on_connection(id, peer, AddressPrefix::V4([range; 3]), &standings).is_ok()
         };
         assert_eq!((0..99).filter(|_| connect(PeerId::random(), 1)).count(), 6);
@@ -229,18 +264,35 @@ mod tests {
     fn handshakes_of_one_range_leave_room_for_others_and_are_not_endless() {
         let mut places = Places::new(&Limits { pending_inbound_max: 32, ..Limits::default() });
         let (t, one, other) = (clock::now(), AddressPrefix::V4([1; 3]), AddressPrefix::V4([2; 3]));
-        let mut begin = |id, at, prefix| places.on_handshake(at, ConnectionId::new_unchecked(id), prefix).is_ok();
+        let mut begin = |id, at, prefix| {
+            places.on_handshake(at, ConnectionId::new_unchecked(id), prefix, Standing::default).is_ok()
+        };
         assert_eq!((0..32).filter(|id| begin(*id, t, one)).count(), 4);
         assert!(begin(40, t, other));
         assert!((50..70).all(|id| begin(id, t, AddressPrefix::Other)), "this machine is no range");
         let mut quick = |at| {
             let mut begun = 0;
-            while places.on_handshake(at, ConnectionId::new_unchecked(1_000), other).is_ok() {
+            while places.on_handshake(at, ConnectionId::new_unchecked(1_000), other, Standing::default).is_ok() {
                 places.on_end(&ConnectionId::new_unchecked(1_000));
                 begun += 1;
             }
             begun
         };
         assert_eq!((quick(t), quick(t + MINUTE)), (HANDSHAKES_PER_MINUTE - 1, HANDSHAKES_PER_MINUTE));
+    }
+
+    #[test]
+    fn ranges_that_take_all_handshakes_shut_out_neither_members_nor_validators() {
+        let mut places = Places::new(&Limits { pending_inbound_max: 64, ..Limits::default() });
+        let mut ids = (0..).map(ConnectionId::new_unchecked);
+        let mut flood = |ranges: std::ops::Range<u8>, standing| {
+            let tries = ranges.flat_map(|range| [AddressPrefix::V4([10, 0, range]); 20]);
+            tries
+                .filter(|from| places.on_handshake(clock::now(), ids.next().unwrap(), *from, || standing).is_ok())
+                .count()
+        };
+        assert_eq!((flood(0..8, Standing::Stranger), flood(8..200, Standing::Stranger)), (64, 0));
+        assert_eq!((flood(0..8, Standing::Member), flood(8..200, Standing::Member)), (8, 56));
+        assert_eq!(flood(0..1, Standing::Validator), 8, "even from the attackers' range");
     }
 }

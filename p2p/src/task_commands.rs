@@ -21,6 +21,7 @@ impl Task {
             Command::Connect(peer) => self.dial_peer(peer),
             Command::Dial { address, outcome } => self.dial_address(address, outcome),
             Command::AddAddress { peer, address } => {
+                self.swarm.behaviour_mut().places.expect_from(peer, &address);
                 self.book.add(peer, split_peer(address).0);
             }
             Command::Disconnect(peer) => {
@@ -82,6 +83,7 @@ impl Task {
             return;
         }
         for address in addresses {
+            self.swarm.behaviour_mut().places.expect_from(peer, &address);
             self.book.add(peer, split_peer(address).0);
         }
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);

@@ -220,3 +220,19 @@ async fn pings_measure_and_metrics_show() {
         assert!(text.contains(line), "{line} is missing in\n{text}");
     }
 }
+
+#[tokio::test]
+async fn a_known_host_gets_in_while_all_handshakes_are_taken() {
+    let mut small = config(90, TransportKind::Net);
+    small.limits.pending_inbound_max = 2;
+    small.timing.handshake = 10 * PATIENCE;
+    let (mut besieged, mut member) = (start(small).await, Node::new(91, TransportKind::Net).await);
+    let door = ("127.0.0.1", mesh30k_p2p::port_of(&besieged.address).unwrap());
+    let _mute = [(); 2].map(|()| std::net::TcpStream::connect(door).unwrap());
+    let stranger = Node::new(92, TransportKind::Net).await;
+    assert!(stranger.control.dial(besieged.full_address()).await.is_err(), "a place was left");
+    besieged.control.add_address(member.id(), member.address.clone()).unwrap();
+    // Commands are carried out in order.
+    besieged.control.subscribe("any").await.unwrap();
+    connect(&mut member, &mut besieged).await;
+}
