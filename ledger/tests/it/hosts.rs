@@ -137,6 +137,28 @@ fn a_voter_that_is_away_is_replaced_by_one_that_has_served() {
 }
 
 #[test]
+fn a_voter_without_agents_is_replaced_and_gets_no_seat_until_it_reports_back() {
+    let mut world = World::of(genesis());
+    world.must(&key(1), register(None, agents(10..15)));
+    let addresses = vec!["/ip4/192.0.2.2/tcp/7430".to_owned()];
+    let report = Operation::ChangeAddresses(ChangeAddresses { addresses });
+    world.must(&key(2), report.clone());
+    day(&mut world, &[]);
+    assert_eq!(sector(&world).voters, [1, 2, 3].map(NodeId));
+    day(&mut world, &[2]);
+    assert_eq!(sector(&world).voters, [1, 3, 4].map(NodeId));
+    day(&mut world, &[3]);
+    assert_eq!(sector(&world).voters, [1, 3, 4].map(NodeId), "node 2 is no better");
+    world.must(&key(2), report.clone());
+    assert!(!world.one(&key(2), report).is_executed(), "once is enough");
+    day(&mut world, &[3]);
+    assert_eq!(sector(&world).voters, [1, 4, 2].map(NodeId));
+    // Bringing agents is coming back, too.
+    world.must(&key(3), register(None, agents(30..35)));
+    assert_eq!((node(&world, 3).unwrap().service.away_since, sector(&world).away), (None, 0));
+}
+
+#[test]
 fn idle_nodes_do_not_vote_in_new_sectors() {
     let mut world = world();
     for n in 10..20 {

@@ -22,7 +22,7 @@ pub(super) const LATE_SPREAD_MS: u64 = 60_000;
 pub(super) trait AnchorView {
     /// The words on a sector in a period.
     fn words(&self, period: u64, sector: SectorId) -> Option<AnchorRecord>;
-    /// The nodes of a sector that its group has not heard of for hours.
+    /// The nodes of a sector, and its voters without agents, that its group has not heard of for hours.
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId>;
     /// Whether the node can pay for its own.
     fn can_pay(&self, anchor: &Anchor) -> bool;

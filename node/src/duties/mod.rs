@@ -4,6 +4,7 @@
 //! What is due is decided by books that know no clock, network or ledger; one loop asks them, signs and submits. What came of it is
 //! read from the ledger, never from the answer to the submission.
 
+mod absences;
 mod anchors;
 #[cfg(test)]
 mod anchors_tests;

@@ -24,6 +24,7 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
 use tokio_util::sync::CancellationToken;
 
+use super::absences::Absences;
 use super::anchors::{AnchorBook, AnchorView};
 use super::intensity::{IntensityBook, Sight};
 use super::keys::{Hosted, KeyBook};
@@ -88,7 +89,8 @@ pub fn start(parts: DutyParts) -> DutyHandle {
     let key = parts.identity.account();
     let account = KeyPolicy::single(key.public()).account();
     let handle = DutyHandle(Arc::new(Mutex::new(Books::new(&parts, account))));
-    let service = Service { parts, key, account, handle: handle.clone(), was_unpaid: false };
+    let service =
+        Service { parts, key, account, handle: handle.clone(), absences: Absences::default(), was_unpaid: false };
     spawn_restarted("duties", service, |service| Box::pin(service.run()));
     handle
 }
@@ -99,6 +101,7 @@ struct Service {
     key: SecretKey,
     account: AccountId,
     handle: DutyHandle,
+    absences: Absences,
     was_unpaid: bool,
 }
 
@@ -107,6 +110,7 @@ impl Service {
         *self.handle.books() = Books::new(&self.parts, self.account);
         let stop = self.parts.stop.clone();
         loop {
+            self.look_for_fellows();
             for op in self.due(TimeMs(clock::wall_ms())) {
                 tokio::select! {
                     () = stop.cancelled() => return,
@@ -121,6 +125,19 @@ impl Service {
         }
     }
 
+    /// Notes which fellow voters without agents are not connected, and dials those that have not been for long.
+    fn look_for_fellows(&mut self) {
+        let (roster, post) = (self.parts.sectors.roster(), self.parts.sectors.post());
+        let is_agentless = |node: &NodeId| roster.nodes.get(node).is_some_and(|node| node.record.sector.is_none());
+        let fellows = roster.voted_by(self.parts.me).flat_map(|sector| voters(&roster, sector)).copied();
+        let missing = fellows.filter(|node| is_agentless(node) && !post.reaches(*node));
+        for peer in self.absences.note(clock::monotonic(), missing).into_iter().filter_map(|node| roster.peer_of(node))
+        {
+            // A full queue of commands is met again at the next look.
+            let _ = post.control().connect(peer);
+        }
+    }
+
     fn due(&self, now: TimeMs) -> Vec<(Duty, Operation)> {
         let sealed = self.sealed(now);
         let sight = self.sight(now);
@@ -128,7 +145,7 @@ impl Service {
         let mut books = self.handle.books();
         let mut due: Vec<_> = books
             .anchors
-            .due(now, &sealed, &View { ledger, sectors: &self.parts.sectors, key })
+            .due(now, &sealed, &View { ledger, sectors: &self.parts.sectors, absences: &self.absences, key })
             .into_iter()
             .map(|anchor| (Duty::Anchor, Operation::Anchor(anchor)))
             .collect();
@@ -248,6 +265,7 @@ fn unreadable(error: &StateError) {
 struct View<'a> {
     ledger: &'a LedgerHandle,
     sectors: &'a SectorHandle,
+    absences: &'a Absences,
     key: &'a SecretKey,
 }
 
@@ -258,7 +276,10 @@ impl AnchorView for View<'_> {
     }
 
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId> {
-        away(&self.sectors.roster(), &self.sectors.view(sector), self.sectors.now())
+        let (roster, now) = (self.sectors.roster(), clock::monotonic());
+        let mut nodes = away(&roster, &self.sectors.view(sector), self.sectors.now());
+        nodes.extend(voters(&roster, sector).iter().filter(|voter| self.absences.is_away(now, **voter)));
+        nodes
     }
 
     fn can_pay(&self, anchor: &Anchor) -> bool {

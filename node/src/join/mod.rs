@@ -175,7 +175,10 @@ impl Registrar {
             let is_free = limit == 0 || record.as_ref().is_some_and(|record| record.service.is_proven());
             let agents_max = if is_free { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
             let agents = record.iter().flat_map(|record| &record.agents).map(|range| range.count as usize).sum();
-            let addresses = record.filter(|it| it.service.is_reachable).map(|it| it.addresses).unwrap_or_default();
+            let addresses = record
+                .filter(|it| it.service.is_reachable && !it.has_to_report_back())
+                .map(|it| it.addresses)
+                .unwrap_or_default();
             Ok(Registration { node, addresses, agents, agents_max, nonce })
         })
     }

@@ -34,7 +34,8 @@ impl ChangeAddresses {
             working.read(&index::node_of_account(&call.account))?.ok_or(Rejection::NodeMissing(call.account))?;
         let mut record: NodeRecord = working.must_read(&NodeRecord::key(node))?;
         let is_reachable = !self.addresses.is_empty() && sponsorship::is_vouched(working, call);
-        if record.addresses == self.addresses && (record.service.is_reachable || !is_reachable) {
+        let is_known = record.addresses == self.addresses && (record.service.is_reachable || !is_reachable);
+        if is_known && !record.has_to_report_back() {
             return Err(Rejection::AlreadyDone("the node is known at these addresses".into()).into());
         }
         record.addresses.clone_from(&self.addresses);

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 use super::service::Noted;
-use super::{AnchorHeads, AnchorRecord, SectorRecord, leave, service};
+use super::{AnchorHeads, AnchorRecord, SectorRecord, leave, service, voters};
 use crate::features::topology::index;
 use crate::rejection::{Rejection, within};
 use crate::types::{NodeId, Scope, SectorId, period_of};
@@ -19,8 +19,8 @@ pub struct Anchor {
     pub period: u64,
     /// What its registry and logs were.
     pub heads: AnchorHeads,
-    /// Nodes of the sector that the voter did not hear of at the end of the period. What most say decides who counts for places and
-    /// votes, and who leaves the ledger.
+    /// Nodes of the sector, and its voters without agents, that the voter did not hear of at the end of the period. What most say decides
+    /// who counts for places and votes, and who leaves the ledger.
     pub away: BTreeSet<NodeId>,
 }
 
@@ -58,7 +58,8 @@ impl Anchor {
         if !sector.voters.contains(&node) {
             return Err(Rejection::NotVoter { node, sector: self.sector }.into());
         }
-        within("nodes away", self.away.len() as u64, 0, sector.nodes.len() as u64)?;
+        let agentless = voters::agentless(working, &sector)?;
+        within("nodes away", self.away.len() as u64, 0, sector.nodes.len().saturating_add(agentless.len()) as u64)?;
         let key = AnchorRecord::key(self.period, self.sector);
         let mut record: AnchorRecord = working.read(&key)?.unwrap_or_default();
         // Whoever says two things of one period is not believed twice.
@@ -70,10 +71,16 @@ impl Anchor {
         if record.anchored.is_none() && alike.saturating_mul(2) > sector.voters.len() {
             record.anchored = Some(self.heads);
         }
-        let decided = record.hear(&self.away, &sector);
+        let decided = record.hear(&self.away, &sector, &agentless);
         working.write(key, &record);
         let mut left = 0_u64;
         for (node, is_away) in decided {
+            if agentless.contains(&node) {
+                if is_away {
+                    service::note_voter_away(working, node, self.sector, self.period)?;
+                }
+                continue;
+            }
             let noted = service::note(working, node, self.period, is_away)?;
             if noted == Noted::Gone && left < MAX_LEAVING {
                 leave::remove(working, node)?;

@@ -39,14 +39,19 @@ impl AnchorRecord {
     }
 
     /// Takes in whom a voter did not hear of, after its word was. Gives the nodes on which more than half agree with this word for the first
-    /// time, and whether they were away.
-    pub(super) fn hear(&mut self, away: &BTreeSet<NodeId>, sector: &SectorRecord) -> Vec<(NodeId, bool)> {
+    /// time, and whether they were away. `agentless`: voters that are nodes of no sector.
+    pub(super) fn hear(
+        &mut self,
+        away: &BTreeSet<NodeId>,
+        sector: &SectorRecord,
+        agentless: &[NodeId],
+    ) -> Vec<(NodeId, bool)> {
         let (words, voters) = (self.words.len() as u64, sector.voters.len() as u64);
         // Each word adds one: what it adds to is more than half for the first time when it was not before.
         let is_decided =
             |alike: u64| alike.saturating_mul(2) > voters && alike.saturating_sub(1).saturating_mul(2) <= voters;
         let mut decided = Vec::new();
-        for node in &sector.nodes {
+        for node in sector.nodes.iter().chain(agentless) {
             let is_away = away.contains(node);
             if is_away {
                 let count = self.away.entry(*node).or_default();

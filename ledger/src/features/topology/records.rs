@@ -37,6 +37,12 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// Whether it is away and has no agents whose heartbeats would show that it is back: it names its addresses again for that.
+    #[must_use]
+    pub const fn has_to_report_back(&self) -> bool {
+        self.service.is_away() && self.sector.is_none()
+    }
+
     /// Begins the keys of all of them.
     pub(crate) const PREFIX: &'static [u8] = b"tn";
 

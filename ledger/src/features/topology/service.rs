@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{NodeRecord, placement, voters};
 use crate::features::grants;
 use crate::parameters::Parameter;
-use crate::types::{NodeId, PERIOD_MS};
+use crate::types::{NodeId, PERIOD_MS, SectorId};
 use crate::working::{Stop, Working};
 
 /// Days of service after which a host counts as proven: it may have any number of agents, and votes in sectors.
@@ -81,6 +81,22 @@ pub(super) fn note(working: &mut Working<'_>, id: NodeId, period: u64, is_away: 
     let away_ms = period.saturating_sub(since).saturating_mul(PERIOD_MS);
     let is_gone = away_ms >= working.parameter(Parameter::GoneMs) && !is_validator(working, id);
     Ok(if is_gone { Noted::Gone } else { Noted::Stays })
+}
+
+/// A voter without agents was away. It loses its seat only in the sector that says so, and gets no other until it says that it is back.
+pub(super) fn note_voter_away(
+    working: &mut Working<'_>,
+    id: NodeId,
+    sector: SectorId,
+    period: u64,
+) -> Result<(), Stop> {
+    let mut node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
+    if period <= node.service.seen {
+        return Ok(());
+    }
+    node.service.away_since.get_or_insert(period);
+    working.write(NodeRecord::key(id), &node);
+    voters::replace_in(working, sector, id)
 }
 
 /// A host was there on a day, or signed something: its places are its own again. The caller writes the record.

@@ -32,26 +32,39 @@ pub(super) fn name(working: &mut Working<'_>, own: &mut NodeRecord) -> Result<Ve
 /// Gives the seats of a node that is away to others that are there; where there is nobody, it keeps them.
 pub(super) fn replace(working: &mut Working<'_>, gone: NodeId) -> Result<(), Stop> {
     let sectors = working.globals().counters.next_sector;
-    for id in (0..sectors.0).map(SectorId) {
-        let mut sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
-        if !sector.voters.contains(&gone) {
-            continue;
-        }
-        let mut others = candidates(working, None)?;
-        others.retain(|node| !node.service.is_away() && !sector.voters.contains(&node.id));
-        rank(working, &mut others, gone);
-        let Some(mut next) = others.into_iter().next() else { continue };
-        next.voter_seats = next.voter_seats.saturating_add(1);
-        working.write(NodeRecord::key(next.id), &next);
-        let mut left: NodeRecord = working.must_read(&NodeRecord::key(gone))?;
-        left.voter_seats = left.voter_seats.saturating_sub(1);
-        working.write(NodeRecord::key(gone), &left);
-        sector.voters.retain(|voter| *voter != gone);
-        sector.voters.push(next.id);
-        sector.replaced = sector.replaced.saturating_add(1);
-        working.write(SectorRecord::key(id), &sector);
+    (0..sectors.0).try_for_each(|id| replace_in(working, SectorId(id), gone))
+}
+
+/// The same for its seat in one sector.
+pub(super) fn replace_in(working: &mut Working<'_>, id: SectorId, gone: NodeId) -> Result<(), Stop> {
+    let mut sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
+    if !sector.voters.contains(&gone) {
+        return Ok(());
     }
+    let mut others = candidates(working, None)?;
+    others.retain(|node| !node.service.is_away() && !sector.voters.contains(&node.id));
+    rank(working, &mut others, gone);
+    let Some(mut next) = others.into_iter().next() else { return Ok(()) };
+    next.voter_seats = next.voter_seats.saturating_add(1);
+    working.write(NodeRecord::key(next.id), &next);
+    let mut left: NodeRecord = working.must_read(&NodeRecord::key(gone))?;
+    left.voter_seats = left.voter_seats.saturating_sub(1);
+    working.write(NodeRecord::key(gone), &left);
+    sector.voters.retain(|voter| *voter != gone);
+    sector.voters.push(next.id);
+    sector.replaced = sector.replaced.saturating_add(1);
+    working.write(SectorRecord::key(id), &sector);
     Ok(())
+}
+
+/// The voters of a sector that send no heartbeats anywhere: only their fellows can miss them.
+pub(super) fn agentless(working: &Working<'_>, sector: &SectorRecord) -> Result<Vec<NodeId>, Stop> {
+    let mut found = Vec::new();
+    for voter in &sector.voters {
+        let node: Option<NodeRecord> = working.read(&NodeRecord::key(*voter))?;
+        found.extend(node.filter(|node| node.sector.is_none()).map(|node| node.id));
+    }
+    Ok(found)
 }
 
 /// Those who are there come first, then those who have shown that they serve, so that idle nodes of one person never make a majority;
