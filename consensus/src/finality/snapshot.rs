@@ -21,10 +21,15 @@ use super::vote_book::Subject;
 
 /// Largest encoded chunk, bytes.
 pub const MAX_CHUNK_BYTES: usize = 1 << 20;
-/// Most chunks of a snapshot: 4 GiB of state.
-pub const MAX_CHUNKS: usize = 4_096;
-/// Largest encoded manifest, bytes: `MAX_CHUNKS` entries, the largest validator set, certificates.
-pub const MAX_MANIFEST_BYTES: usize = 512 * 1024;
+/// Most chunks of a snapshot: 1 TiB of state. A newcomer takes only as many as its machine can hold.
+pub const MAX_CHUNKS: usize = 1 << 20;
+/// Largest encoded manifest, bytes.
+pub const MAX_MANIFEST_BYTES: usize = manifest_bytes_max(MAX_CHUNKS);
+
+/// Largest encoded manifest of so many chunks, bytes: their lines, the largest validator set, certificates.
+pub const fn manifest_bytes_max(chunks: usize) -> usize {
+    chunks.saturating_mul(size_of::<ChunkInfo>()).saturating_add(384 * 1024)
+}
 
 /// What a snapshot consists of and why to believe it.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

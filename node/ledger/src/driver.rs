@@ -8,6 +8,7 @@ use mesh30k_chain::{CatchUp, Effect, Proposal, Shared, Validator, Wanted, Watchd
 use mesh30k_consensus::finality::VoteAnswer;
 use mesh30k_consensus::raft::Group;
 use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use mesh30k_p2p::{Control, Inbox};
 use mesh30k_runtime::clock;
@@ -102,7 +103,12 @@ impl ValidatorDriver {
         };
         let from = self.peers.node_of(&peer).unwrap_or(NodeId(0));
         match notice {
-            ValidatorNotice::Vote(vote) => self.shared.core().push(|tracker| tracker.on_vote(now(), from, *vote)),
+            ValidatorNotice::Vote(vote) => {
+                if let Some(side) = self.ledger.validator() {
+                    side.roll_call().on_vote(from);
+                }
+                self.shared.core().push(|tracker| tracker.on_vote(now(), from, *vote));
+            }
             ValidatorNotice::Complaint(complaint) => self.shared.core().leader_watch.on_complaint(from, complaint),
         }
     }
@@ -123,7 +129,10 @@ impl ValidatorDriver {
     fn carry_out(&self, effect: Effect) {
         match effect {
             Effect::SendVote(signed) => self.tell_others(&ValidatorNotice::Vote(signed)),
-            Effect::Finalized(done) => self.ledger.publish(&done.stored, &done.changes, &done.transactions, true),
+            Effect::Finalized(done) => {
+                self.call_the_roll(&done.stored.certificate);
+                self.ledger.publish(&done.stored, &done.changes, &done.transactions, true);
+            }
             Effect::AskForVotes { height, attempt } => self.ask_for_votes(height, attempt),
             Effect::StopSigning(reason) => self.ledger.set_silent(Some(&reason)),
             Effect::Report(evidence) => {
@@ -135,6 +144,17 @@ impl ValidatorDriver {
                 self.ledger.halt(&report);
             }
         }
+    }
+
+    fn call_the_roll(&self, certificate: &Certificate) {
+        let Some(side) = self.ledger.validator() else { return };
+        let mut call = side.roll_call();
+        call.on_final(
+            clock::monotonic(),
+            self.peers.validators().map(|(node, _)| node).filter(|node| *node != self.me),
+        );
+        certificate.signatures.iter().for_each(|signed| call.on_vote(signed.node));
+        self.ledger.metrics().conduct.missed.set(i64::try_from(call.missed().len()).unwrap_or(i64::MAX));
     }
 
     pub(super) fn tell_others(&self, notice: &ValidatorNotice) {

@@ -190,7 +190,8 @@ impl Epochs {
         let (voters, app) = (fixed_voters(members.clone()), LedgerApp::new(Arc::clone(&shared), store));
         let group = groups.start(groups.preset(id), voters, Box::new(app)).await?;
         self.ledger.take_turns_with_evidence(me, validator_count);
-        self.ledger.set_validator(Some(ValidatorSide { shared: Arc::clone(&shared), group: group.clone() }));
+        let side = ValidatorSide { shared: Arc::clone(&shared), group: group.clone(), roll_call: Default::default() };
+        self.ledger.set_validator(Some(side));
         self.ledger.set_silent(silent.as_deref());
         let initializer = group.clone();
         supervise::spawn_vital("validators", async move {
@@ -207,6 +208,7 @@ impl Epochs {
         let Epochal { validators, tip, halted, .. } = epochal;
         self.ledger.set_validator(None);
         self.ledger.set_silent(None);
+        self.ledger.metrics().conduct.missed.set(0);
         let own = self.ledger.read(|state| query::node_of_account(state, &self.account))?;
         let mut observer = Observer::new(self.ledger.context(), validators, tip, own);
         if let Some(report) = halted {

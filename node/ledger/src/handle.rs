@@ -39,6 +39,7 @@ use tokio::sync::{Notify, watch};
 use super::evidence::EvidenceDesk;
 use super::halt;
 use super::recent::RecentFinals;
+use super::roll_call::RollCall;
 use super::standstill::Progress;
 use super::submission::Outbox;
 use super::submission_queue::SubmissionQueue;
@@ -86,6 +87,7 @@ pub struct ChainStatus {
 pub(crate) struct ValidatorSide {
     pub(crate) shared: Arc<Shared>,
     pub(crate) group: Group<RaftRuntime>,
+    pub(crate) roll_call: Mutex<RollCall>,
 }
 
 struct Inner {

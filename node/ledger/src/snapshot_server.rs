@@ -14,6 +14,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise;
 
 use super::handle::LedgerHandle;
+use super::manifest_parts;
 use super::wire::SyncAnswer;
 
 /// A snapshot goes when nobody has asked for it for so long,
@@ -80,7 +81,7 @@ impl SnapshotServer {
         let is_good =
             |shown: &&Shown| shown.height.0 + self.age_max > tip.0 && place.is_none_or(|place| place == shown.place);
         if let Some(shown) = shelf.last.as_ref().filter(is_good) {
-            let answer = SyncAnswer::Manifest(shown.manifest.clone());
+            let answer = manifest_parts::cut(shown.height, &shown.manifest, 0);
             drop(shelf);
             return asked.answer(&answer);
         }
@@ -93,6 +94,13 @@ impl SnapshotServer {
                 supervise::spawn_blocking("snapshot-server", move || make_and_show(server));
             }
         }
+    }
+
+    /// More of the manifest at this height, if it is still here.
+    pub(super) fn manifest_from(&self, height: Height, offset: usize) -> SyncAnswer {
+        let shelf = self.shelf();
+        let shown = [&shelf.last, &shelf.before].into_iter().flatten().find(|shown| shown.height == height);
+        shown.map_or(SyncAnswer::Nothing, |shown| manifest_parts::cut(height, &shown.manifest, offset))
     }
 
     /// Answers with a chunk of the snapshot at this height, if it is still here.
@@ -156,7 +164,7 @@ fn make_and_show(server: Arc<SnapshotServer>) {
         };
         let (chunks, asked) = sync_channel(WAITING_MAX);
         let (manifest, header) = (view.manifest.encode(), view.manifest.header);
-        let answer = SyncAnswer::Manifest(manifest.clone());
+        let answer = manifest_parts::cut(header.height, &manifest, 0);
         let shown = Shown { height: header.height, place: (header.epoch, header.round), manifest, chunks };
         making.end(Some(shown)).into_iter().for_each(|asked| asked.answer(&answer));
         show(view, &asked, &ledger);

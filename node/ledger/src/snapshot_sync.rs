@@ -22,6 +22,7 @@ use mesh30k_runtime::lanes;
 use mesh30k_runtime::supervise;
 
 use super::handle::LedgerHandle;
+use super::manifest_parts;
 use super::peers::Peers;
 use super::requests::Requests;
 use super::validator_set_proof;
@@ -29,6 +30,8 @@ use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
 
 /// How long one answer may take. A chunk is asked for elsewhere long before.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long all parts of a manifest may take.
+const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The loop looks around at least this often: peers come and go.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -43,6 +46,8 @@ pub(crate) enum TakeError {
     Defect,
     #[error("{missing} of its {chunks} chunks are missing, and no peer that has it is left")]
     NoSourceLeft { missing: usize, chunks: usize },
+    #[error("its state has more than {chunks_max} MiB, the most that is taken with this machine's memory")]
+    TooLarge { chunks_max: usize },
     #[error("the snapshot was refused")]
     Refused(#[from] SnapshotError),
     #[error("the peer's hand-overs of the chain were refused")]
@@ -294,12 +299,11 @@ async fn offer_of(
         SyncAnswer::Tip { .. } => {}
         _ => return Err(TakeError::Peer("it answered with something else than its tip".to_owned())),
     }
-    let SyncAnswer::Manifest(bytes) = ask(control, peer, &SyncRequest::Manifest).await? else {
-        return Err(TakeError::None);
-    };
+    let manifest = tokio::time::timeout(MANIFEST_TIMEOUT, manifest_of(control, peer)).await;
+    let manifest = manifest.map_err(|_| TakeError::Peer("its manifest came too slowly".to_owned()))??;
     let (authority, handovers) = follow_handovers(ledger, control, peer, followed).await?;
     let own = ledger.chain_status().tip.height;
-    let manifest = Manifest::decode(&bytes)?.verify(&ledger.context(), authority.validators(), own)?;
+    let manifest = manifest.verify(&ledger.context(), authority.validators(), own)?;
     if let Some(checkpoint) = ledger.checkpoint() {
         let (epoch, _) = authority.place();
         checkpoint.check_header(&manifest.manifest().header)?;
@@ -309,6 +313,19 @@ async fn offer_of(
         }
     }
     Ok(Some(Offer { manifest, handovers }))
+}
+
+/// The manifest that `peer` shows, not checked but for its size.
+async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, TakeError> {
+    let (chunks_max, mut bytes, mut next) = (manifest_parts::chunks_max(), Vec::new(), Some(SyncRequest::Manifest));
+    while let Some(request) = next {
+        next = manifest_parts::join(&mut bytes, ask(control, peer, &request).await?, chunks_max)?;
+    }
+    let manifest = Manifest::decode(&bytes)?;
+    if manifest.chunks.len() > chunks_max {
+        return Err(TakeError::TooLarge { chunks_max });
+    }
+    Ok(manifest)
 }
 
 /// Whom this node believed until now; whoever can't read what it kept begins with the genesis.

@@ -34,7 +34,7 @@ const fn rule_of(request: &SyncRequest) -> &'static Rule {
         SyncRequest::Blocks { .. } => &access::SYNC_BLOCKS,
         SyncRequest::Votes { .. } => &access::SYNC_VOTES,
         SyncRequest::Manifest => &access::SYNC_MANIFEST,
-        SyncRequest::Chunk { .. } => &access::SYNC_CHUNK,
+        SyncRequest::Chunk { .. } | SyncRequest::ManifestFrom { .. } => &access::SYNC_CHUNK,
         SyncRequest::ValidatorSetProof { .. } => &access::SYNC_VALIDATORS,
     }
 }
@@ -94,6 +94,9 @@ impl SyncServer {
             SyncRequest::Chunk { height, index } => {
                 return self.snapshots.chunk(*height, usize::try_from(*index).unwrap_or(usize::MAX), asked);
             }
+            SyncRequest::ManifestFrom { height, offset } => {
+                Ok(self.snapshots.manifest_from(*height, usize::try_from(*offset).unwrap_or(usize::MAX)))
+            }
             other => self.read(other),
         };
         match read {
@@ -123,7 +126,9 @@ impl SyncServer {
                 known.map_or(SyncAnswer::Nothing, |proof| SyncAnswer::ValidatorSetProof(Box::new(proof)))
             }
             // Answered elsewhere.
-            SyncRequest::Tip | SyncRequest::Manifest | SyncRequest::Chunk { .. } => SyncAnswer::Nothing,
+            SyncRequest::Tip | SyncRequest::Manifest | SyncRequest::ManifestFrom { .. } | SyncRequest::Chunk { .. } => {
+                SyncAnswer::Nothing
+            }
         })
     }
 

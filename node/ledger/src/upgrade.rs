@@ -16,6 +16,8 @@ use super::own::pause_ms;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// How often a node that stayed behind says so.
 const REMIND_EVERY: Duration = Duration::from_secs(60);
+/// How long an outdated node goes on in its sector: events under way end, and who updates at once is never missed.
+const GRACE_MS: u64 = 300_000;
 
 impl LedgerHandle {
     /// The version that is voted and waits for validators.
@@ -28,6 +30,13 @@ impl LedgerHandle {
     #[must_use]
     pub fn outdated(&self) -> Option<Outdated> {
         self.read(query::protocol).ok()?.check(self.supported_version()).err()
+    }
+
+    /// Whether it has been outdated for so long that it should host and lead no more.
+    #[must_use]
+    pub fn is_left_behind(&self) -> bool {
+        let last_block = self.finals().borrow().time;
+        TimeMs(clock::wall_ms()) >= last_block.plus_ms(GRACE_MS) && self.outdated().is_some()
     }
 
     /// What to say while there is still time to update.

@@ -57,6 +57,8 @@ pub enum SyncRequest {
     },
     /// Who certifies now, and how that came about since this epoch and round.
     ValidatorSetProof { epoch: Epoch, round: Round },
+    /// More of the manifest at this height, of which so many bytes came.
+    ManifestFrom { height: Height, offset: u32 },
 }
 
 /// Answered on the lane `sync`.
@@ -70,7 +72,7 @@ pub enum SyncAnswer {
     Certificate(Certificate),
     /// Votes for the height; it is not final here.
     Votes(Vec<SignedVote>),
-    /// A manifest, encoded.
+    /// An encoded manifest, or the rest of it.
     Manifest(Vec<u8>),
     /// A chunk, encoded.
     Chunk(Vec<u8>),
@@ -78,6 +80,8 @@ pub enum SyncAnswer {
     Nothing,
     /// The chain's next hand-overs, with a certificate by the last validators when there are no more.
     ValidatorSetProof(Box<ValidatorSetProof>),
+    /// Bytes of the manifest at this height, after which there are more.
+    ManifestPart { height: Height, bytes: Vec<u8> },
 }
 
 /// Sent by a validator to all others on the lane `vote`.

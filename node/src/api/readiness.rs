@@ -44,6 +44,7 @@ impl ApiState {
     /// What is amiss and keeps this node from nothing, one sentence each.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.ledger().silent().into_iter().collect();
+        warnings.extend(self.ledger().missing_votes());
         warnings.extend(self.ledger().upgrade_warning());
         let Ok(member) = self.member() else { return warnings };
         warnings.extend(member.mesh.gone());

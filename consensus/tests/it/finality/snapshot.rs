@@ -108,6 +108,13 @@ fn a_snapshot_arrives_whole_in_any_order() {
 }
 
 #[test]
+fn a_manifest_names_a_hundred_gibibytes_of_state() {
+    let mut made = make(&state(3, 10));
+    made.manifest.chunks = vec![made.chunks[0].info.clone(); 100 << 10];
+    assert_eq!(made.assembler().missing(usize::MAX).len(), 100 << 10);
+}
+
+#[test]
 fn a_manifest_that_is_not_certified_for_this_chain_is_refused() {
     let made = make(&state(3, 10));
     let other = Fixture::new(7);

@@ -176,4 +176,19 @@ async fn a_validator_that_hears_a_vote_of_its_own_which_it_never_gave_says_that_
     assert!(said.contains("signs no blocks") && said.contains("stop one of the two"), "{said}");
     assert_eq!(mesh.metrics[3].conduct.silent.get(), 1);
     assert_eq!(mesh.nodes[0].ledger.silent(), None);
+
+    let fellow = &mesh.nodes[0].ledger;
+    let missed = async {
+        let mut nonce = 0;
+        while fellow.missing_votes().is_empty() {
+            nonce += 1;
+            let id = fellow.submit(transfer(&mesh, nonce, Uftns::ftns(1))).unwrap();
+            fellow.wait_final(&id, FINAL).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::time::timeout(2 * FINAL, missed).await.expect("the others notice nothing");
+    let (said, named) = (fellow.missing_votes(), format!("validator {} ", NodeId(4)));
+    assert!(matches!(&said[..], [one] if one.contains(&named)), "{said:?}");
+    assert_eq!(mesh.metrics[0].conduct.missed.get(), 1);
 }

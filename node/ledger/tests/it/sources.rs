@@ -20,12 +20,16 @@ use super::fragile::Fragile;
 const BYTES_MAX: usize = 4 << 20;
 /// Far more than there are in the test: every validator makes its snapshot once.
 const MADE_ANEW_AFTER_BLOCKS: u64 = 4_000;
+/// Far less than the smallest manifest.
+const PART_BYTES: usize = 100;
 const ANSWER: Duration = Duration::from_secs(10);
 
 /// How a peer gives away what it has from a validator.
 enum Conduct {
     /// As it got it.
     Honest,
+    /// No more than [`PART_BYTES`] of the manifest at this height in one answer.
+    InParts(Height),
     /// Its last chunk lacks an account, and its list of chunks says so. It tells when it is asked for that one, and waits until it may send it.
     Invents { list: Vec<u8>, last: (u32, Vec<u8>), asked: Arc<Notify>, may: Arc<Notify> },
     /// Every chunk has one other byte.
@@ -52,6 +56,13 @@ async fn pretend(control: Control, validator: PeerId, conduct: Conduct) {
                 may.notified().await;
                 reply.send(Bytes::from(encode(&SyncAnswer::Chunk(bytes.clone()))));
             }
+            Conduct::InParts(height) => match decode(&answer, BYTES_MAX).unwrap() {
+                SyncAnswer::Manifest(rest) if rest.len() > PART_BYTES => {
+                    let part = SyncAnswer::ManifestPart { height: *height, bytes: rest[..PART_BYTES].to_vec() };
+                    reply.send(Bytes::from(encode(&part)));
+                }
+                _ => reply.send(answer),
+            },
             Conduct::Lies if is_chunk => {
                 let mut bytes = answer.to_vec();
                 *bytes.last_mut().unwrap() ^= 1;
@@ -184,6 +195,23 @@ async fn after_a_snapshot_whose_root_does_not_hold_the_next_one_on_offer_is_take
     assert!(newcomer.ledger.store().block(Height(1)).unwrap().is_none(), "it has the history");
     assert_eq!(chunks(&mesh, "kept"), 2 * honest.chunks.len(), "one was taken whole, and then the other");
     assert_eq!(chunks(&mesh, "wrong"), 0, "each chunk was as its list says");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_whose_manifest_fits_no_answer_is_taken() {
+    let mut mesh = ahead(0).await;
+    let (source, validator) = (bare_peer(&mesh, 50).await, mesh.nodes[0].control.local_peer_id());
+    let manifest = manifest_of(&source, validator).await;
+    assert!(manifest.encode().len() > 3 * PART_BYTES);
+    spawn("pretender", pretend(source.clone(), validator, Conduct::InParts(manifest.height())));
+    mesh.join_alone().await;
+    let newcomer = mesh.nodes.last().unwrap();
+    connect(&newcomer.control, &source);
+
+    let mut finals = newcomer.ledger.finals();
+    tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= manifest.height())).await.unwrap().unwrap();
+    assert_eq!(chunks(&mesh, "kept"), manifest.chunks.len());
+    assert!(newcomer.ledger.store().block(Height(1)).unwrap().is_none(), "it followed block by block");
 }
 
 /// The store panics below the only request that there is, once.

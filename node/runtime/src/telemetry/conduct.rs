@@ -15,6 +15,8 @@ pub struct ConductMetrics {
     pub false_evidence: IntCounter,
     /// 1 while this validator signs nothing.
     pub silent: IntGauge,
+    /// Other validators whose votes do not come.
+    pub missed: IntGauge,
     sponsored: IntCounterVec,
 }
 
@@ -41,6 +43,7 @@ impl ConductMetrics {
                 "mesh30k_validator_silent",
                 "1 while this validator signs nothing, as a restored or doubled one does.",
             )?,
+            missed: gauge(registry, "mesh30k_validators_missed", "Other validators whose votes do not come here.")?,
             sponsored: counters(
                 registry,
                 "mesh30k_sponsor_requests_total",

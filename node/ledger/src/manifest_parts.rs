@@ -1,0 +1,86 @@
+//! The manifest of a large state travels in parts. Its list of chunks is the sender's word, so who takes it decides how long it may be.
+
+use mesh30k_consensus::finality::snapshot::{MAX_CHUNK_BYTES, MAX_CHUNKS, manifest_bytes_max};
+use mesh30k_ledger::types::Height;
+
+use super::snapshot_sync::TakeError;
+use super::wire::{SyncAnswer, SyncRequest};
+
+/// Bytes of a manifest in one answer, at most.
+const PART_BYTES: usize = 512 * 1_024;
+/// So many chunks are taken whatever the machine.
+const CHUNKS_ALWAYS: usize = 4_096;
+/// Chunks stay in memory until the state is rebuilt from them: they may fill one part in so many of it.
+const MEMORY_PART: usize = 4;
+
+/// Most chunks of a snapshot that this machine takes.
+pub(crate) fn chunks_max() -> usize {
+    chunks_for(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
+}
+
+fn chunks_for(meminfo: &str) -> usize {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
+    let memory_kib: usize = total.and_then(|kib| kib.parse().ok()).unwrap_or(0);
+    (memory_kib / MEMORY_PART / (MAX_CHUNK_BYTES >> 10)).clamp(CHUNKS_ALWAYS, MAX_CHUNKS)
+}
+
+/// The answer to who has `offset` bytes of an encoded manifest.
+pub(crate) fn cut(height: Height, manifest: &[u8], offset: usize) -> SyncAnswer {
+    let Some(rest) = manifest.get(offset..) else { return SyncAnswer::Nothing };
+    match rest.split_at_checked(PART_BYTES) {
+        Some((part, [_, ..])) => SyncAnswer::ManifestPart { height, bytes: part.to_vec() },
+        _ => SyncAnswer::Manifest(rest.to_vec()),
+    }
+}
+
+/// Adds an answer to what `came` before; gives what to ask next, or nothing when the manifest is whole.
+pub(crate) fn join(
+    came: &mut Vec<u8>,
+    answer: SyncAnswer,
+    chunks_max: usize,
+) -> Result<Option<SyncRequest>, TakeError> {
+    let (bytes, more_of) = match answer {
+        SyncAnswer::Manifest(bytes) => (bytes, None),
+        SyncAnswer::ManifestPart { height, bytes } if !bytes.is_empty() => (bytes, Some(height)),
+        _ => return Err(TakeError::None),
+    };
+    if came.len().saturating_add(bytes.len()) > manifest_bytes_max(chunks_max) {
+        return Err(TakeError::TooLarge { chunks_max });
+    }
+    came.extend(bytes);
+    let offset = u32::try_from(came.len()).unwrap_or(u32::MAX);
+    Ok(more_of.map(|height| SyncRequest::ManifestFrom { height, offset }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Answers that it takes to bring so many bytes over.
+    fn answers(bytes: usize, chunks_max: usize) -> Result<usize, TakeError> {
+        let manifest: Vec<u8> = (0..251).cycle().take(bytes).collect();
+        let (mut came, mut from, mut answers) = (Vec::new(), 0, 1);
+        while let Some(SyncRequest::ManifestFrom { offset, .. }) =
+            join(&mut came, cut(Height(7), &manifest, from), chunks_max)?
+        {
+            (from, answers) = (offset as usize, answers + 1);
+        }
+        assert!(came == manifest, "other bytes came");
+        Ok(answers)
+    }
+
+    #[test]
+    fn a_manifest_arrives_whole_unless_it_is_too_long_for_who_asks() {
+        for (bytes, parts) in [(1, 1), (PART_BYTES, 1), (PART_BYTES + 1, 2), (3 * PART_BYTES, 3)] {
+            assert_eq!(answers(bytes, MAX_CHUNKS).unwrap(), parts, "{bytes} bytes");
+        }
+        assert!(matches!(answers(3 * PART_BYTES, CHUNKS_ALWAYS), Err(TakeError::TooLarge { .. })));
+        assert_eq!(cut(Height(7), &[0], 2), SyncAnswer::Nothing);
+    }
+
+    #[test]
+    fn a_larger_machine_takes_a_larger_state() {
+        assert_eq!(chunks_for("MemTotal:       67108864 kB\nMemFree: 1 kB\n"), 16 << 10);
+        assert_eq!(chunks_for(""), CHUNKS_ALWAYS);
+    }
+}
