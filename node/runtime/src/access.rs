@@ -1,5 +1,5 @@
-//! Who may send what, how much of it, and what it costs this node: the one table of everything that a peer can send. Whoever serves a lane or a
-//! topic admits messages by it, and the book shows it.
+//! Who may send what, how much of it, and what it costs this node: the one table of everything that can be sent. Whoever serves a lane, a
+//! topic or a route admits messages by it, and the book shows it.
 
 use std::fmt::Write as _;
 
@@ -74,6 +74,8 @@ rules! {
     CONTROL_LEADER = on_lane(lanes::CONTROL, "control: who leads", Stranger, (6_000, 64), "a look at memory");
     /// What changed in a sector.
     CONTROL_NEWS = on_lane(lanes::CONTROL, "control: news", Member, (1_200, 16), "heartbeats of a sector copied, 1 MiB");
+    /// What came too late, or in a version or for a chain that is not this node's. Honest peers send such, too.
+    CONTROL_VOID = on_lane(lanes::CONTROL, "control: late, other versions", Stranger, (120, ANY), "an envelope read, the known versions told");
     /// A part of a task.
     TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (6_000, 16), "a module run, for an escrow");
     /// Can this node be dialled?
@@ -86,6 +88,44 @@ rules! {
     TOPIC_FREEZE = on_topic("gossip: freeze", Stranger, 120, "the operators' signatures checked");
     /// Words of coordinators.
     TOPIC_SECTOR = on_topic("gossip: summary, sector", Stranger, 12_000, "a signature checked");
+}
+
+/// Longest body of a request to the API: a task's module and input in hexadecimal, with room to spare.
+pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Routes of the local API that share their places: whoever takes all of one class keeps nobody from the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RouteClass {
+    /// How their paths begin.
+    pub prefixes: &'static [&'static str],
+    /// Requests of all programs that are served at a time, waiting ones included.
+    pub at_once: usize,
+    /// What one costs this node, at most.
+    pub work: &'static str,
+}
+
+/// A request belongs to the first that has its path; the last has all.
+pub const ROUTE_CLASSES: [RouteClass; 4] = [
+    RouteClass {
+        prefixes: &["/healthz", "/readyz", "/metrics", "/v1/status"],
+        at_once: 256,
+        work: "a few records read",
+    },
+    RouteClass {
+        prefixes: &["/v1/transactions", "/v1/accounts", "/v1/freezes"],
+        at_once: 1_024,
+        work: "signatures checked, a wait for a block",
+    },
+    RouteClass { prefixes: &["/v1/events", "/v1/tasks"], at_once: 1_024, work: "a plan made, a wait for other nodes" },
+    RouteClass { prefixes: &[""], at_once: 1_024, work: "records read, a wait" },
+];
+
+impl RouteClass {
+    /// Whether one of its prefixes begins this path.
+    #[must_use]
+    pub fn has(&self, path: &str) -> bool {
+        self.prefixes.iter().any(|prefix| path.starts_with(prefix))
+    }
 }
 
 /// The rule of a gossip topic.
@@ -109,6 +149,14 @@ pub fn table() -> String {
         let (per_minute, at_once) = (count(*per_minute), count(*at_once));
         // Writing to a String does not fail.
         let _ = writeln!(table, "| {name} | {from} | {} | {per_minute} | {at_once} | {work} |", size(*bytes_max));
+    }
+    for RouteClass { prefixes, at_once, work } in ROUTE_CLASSES {
+        let paths = if prefixes == [""] { "all other paths".to_owned() } else { prefixes.join(", ") };
+        let _ = writeln!(
+            table,
+            "| http: {paths} | this machine | {} | any | {at_once} | {work} |",
+            size(HTTP_BODY_BYTES_MAX)
+        );
     }
     table
 }

@@ -8,13 +8,12 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::problem::ApiError;
+use mesh30k_runtime::access::ROUTE_CLASSES;
 use mesh30k_runtime::supervise;
 
-/// Requests served at a time, waiting ones included; further ones are told to come again.
-const REQUESTS_MAX: usize = 1_024;
 const HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 /// What every browser of today says of each request, and no page can change: how near the page is that makes it.
 const FETCH_SITE: &str = "sec-fetch-site";
@@ -22,12 +21,20 @@ const FETCH_SITE: &str = "sec-fetch-site";
 /// Looks at every request before anything else does.
 #[derive(Clone)]
 pub(super) struct Guard {
-    places: Arc<Semaphore>,
+    places: Arc<[Semaphore; ROUTE_CLASSES.len()]>,
 }
 
 impl Guard {
     pub(super) fn new() -> Self {
-        Self { places: Arc::new(Semaphore::new(REQUESTS_MAX)) }
+        Self { places: Arc::new(ROUTE_CLASSES.map(|class| Semaphore::new(class.at_once))) }
+    }
+
+    /// A place among those of the path's class.
+    fn admit(&self, path: &str) -> Result<SemaphorePermit<'_>, ApiError> {
+        let found = ROUTE_CLASSES.iter().zip(self.places.iter()).find(|(class, _)| class.has(path));
+        let (class, places) = found.ok_or_else(ApiError::broken)?;
+        let busy = |_| ApiError::unavailable(format!("{} such requests are being served; try again", class.at_once));
+        places.try_acquire().map_err(busy)
     }
 }
 
@@ -73,8 +80,9 @@ pub(super) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
     if let Err(error) = check(request.headers()) {
         return error.into_response();
     }
-    let Ok(_place) = guard.places.try_acquire() else {
-        return ApiError::unavailable(format!("{REQUESTS_MAX} requests are being served; try again")).into_response();
+    let _place = match guard.admit(request.uri().path()) {
+        Ok(place) => place,
+        Err(error) => return error.into_response(),
     };
     // Whoever asked is told, instead of finding the connection closed.
     let answer = AssertUnwindSafe(supervise::named("api-request", next.run(request))).catch_unwind().await;
@@ -131,5 +139,17 @@ mod tests {
         {
             assert_eq!(allows(&[own.clone(), (site.clone(), value)]), is_allowed, "{value}");
         }
+    }
+
+    #[test]
+    fn requests_that_wait_keep_out_neither_probes_nor_a_freeze() {
+        let guard = Guard::new();
+        let fill = |path| std::iter::from_fn(|| guard.admit(path).ok()).collect::<Vec<_>>();
+        let waiting = ["/v1/events/7", "/v1/no-class-names-this"].map(fill);
+        assert_eq!(waiting.each_ref().map(Vec::len), [1_024, 1_024]);
+        assert!(guard.admit("/v1/tasks/dispatch").is_err());
+        assert!(guard.admit("/readyz").is_ok() && guard.admit("/v1/transactions").is_ok());
+        drop(waiting);
+        assert!(guard.admit("/v1/tasks/dispatch").is_ok());
     }
 }

@@ -17,8 +17,8 @@ use super::{
     carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, stakes, standing, status, tasks, trade,
 };
 
-/// Largest body of a request: a task's module and input in hexadecimal, with room to spare.
-pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
+/// Largest body of a request.
+pub(super) const BODY_BYTES_MAX: usize = mesh30k_runtime::access::HTTP_BODY_BYTES_MAX;
 
 /// Why the API can't be served.
 #[derive(Debug, thiserror::Error)]
