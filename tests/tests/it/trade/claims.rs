@@ -147,3 +147,23 @@ pub(crate) fn only_its_opener_calls_a_task_off(people: &People<'_>) {
     people.refused(&cancel("bob"), "escrow");
     assert!(people.done(&cancel("alice")).contains("what is not paid comes back at"));
 }
+
+/// A module that loads and then traps: its types, functions, memory, exports, and the code of `alloc` (1024) and `run` (`unreachable`).
+const TRAPS: &[u8] = b"\0asm\x01\0\0\0\
+    \x01\x0c\x02\x60\x01\x7f\x01\x7f\x60\x02\x7f\x7f\x01\x7e\
+    \x03\x03\x02\x00\x01\
+    \x05\x03\x01\x00\x01\
+    \x07\x18\x03\x06memory\x02\x00\x05alloc\x00\x00\x03run\x00\x01\
+    \x0a\x0b\x02\x05\x00\x41\x80\x08\x0b\x03\x00\x00\x0b";
+
+pub(crate) fn a_task_that_can_not_be_done_is_called_off_by_itself(people: &People<'_>) {
+    let module = people.home.join("traps.wasm");
+    std::fs::write(&module, TRAPS).unwrap();
+    let answer = people.run(&["task", "run", module.to_str().unwrap(), "--key", "alice"]);
+    assert!(answer.code != Some(0) && answer.stderr.contains("cancelled, what is not paid"), "{answer:?}");
+    let escrow = answer.stderr.split_whitespace().skip_while(|word| *word != "escrow").nth(1).unwrap().parse().unwrap();
+    wait_until("nothing is locked any more", DUE_MAX, || {
+        let seen = people.mesh.api(1).escrow(&escrow).map_err(|error| error.to_string())?.escrow;
+        if seen.locked == Uftns(0) { Ok(()) } else { Err(format!("{seen:?}")) }
+    });
+}

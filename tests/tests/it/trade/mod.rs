@@ -20,6 +20,7 @@ fn what_is_bid_claimed_and_contributed_is_paid_as_the_ledger_says() {
     auctions::bids_are_opened(&people, &auction);
     auctions::the_best_bid_does_the_work(&people, &auction);
     claims::a_panel_rules_for_the_worker_and_for_the_opener(&people);
+    claims::a_task_that_can_not_be_done_is_called_off_by_itself(&people);
     claims::silence_pays(&people);
     claims::only_its_opener_calls_a_task_off(&people);
 }
