@@ -37,6 +37,7 @@ use crate::duties::{self, DutyParts};
 use crate::join::{HostProfile, Joined, Registrar};
 use crate::mesh::{AgentReports, MeshParts, MeshService};
 use crate::probe::network_name;
+use crate::sectors::LeftBehind;
 use crate::tasks::{self, TaskParts};
 use crate::{agents, gossip, reachability};
 
@@ -125,7 +126,7 @@ impl Node {
         let genesis = read_genesis(&config.network.genesis)?;
         let region = config.node.region.parse::<Region>()?;
         let data = open_data(config, &genesis)?;
-        let identity = Arc::new(NodeIdentity::load_or_create(&data.keys())?);
+        let identity = Arc::new(NodeIdentity::load_private(&data.keys())?);
         let metrics = Metrics::new()?;
         // Bound before anything is joined: a port in use must not cost a registration.
         let listener = bind("api.listen", config.api.listen)?;
@@ -161,8 +162,7 @@ impl Node {
         gossip::serve(&mut foundation, &mesh);
         let harness = if config.harness.enabled { Harness::enabled() } else { Harness::default() };
         let grid = mesh30k_grid::start(&config.carbon, &config.node.region, stop.clone());
-        let findings =
-            reachability::start(&foundation.ledger, &foundation.control, config.p2p.announce.clone(), &stop)?;
+        let findings = reachability::start(&foundation.ledger, &foundation.control, &config.p2p, &stop)?;
         let state = ApiState::new(ApiParts {
             findings: findings.clone(),
             ledger: foundation.ledger.clone(),
@@ -334,6 +334,7 @@ fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(Mesh
         roster: roster.clone(),
         groups: groups.clone(),
         ledger: Arc::new(ledger.clone()),
+        is_left_behind: left_behind(ledger.clone()),
         reports: Arc::clone(&reports) as Arc<dyn AgentReports>,
         metrics: metrics.clone(),
     })?;
@@ -388,6 +389,10 @@ fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(Mesh
         shutdown: stop.clone(),
     })?;
     Ok((service, Member { mesh, arrival, tasks, duties }))
+}
+
+fn left_behind(ledger: LedgerHandle) -> LeftBehind {
+    Arc::new(move || ledger.is_left_behind())
 }
 
 /// The reports of agents, once the arrival thread runs that measures them.

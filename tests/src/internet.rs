@@ -8,7 +8,8 @@
 
 use std::fs::File;
 use std::os::fd::AsFd as _;
-use std::process::Command;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -127,6 +128,29 @@ impl Machine {
         move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     }
 
+    /// Its router runs miniupnpd, with files in `dir`, and grants this external port alone; none, which is said, without that program.
+    #[must_use]
+    pub fn grant_port(&self, port: u16, dir: &Path) -> Option<PortMapper> {
+        if Command::new("miniupnpd").arg("--version").output().is_err() {
+            eprintln!("NOT TESTED: port mapping, which needs miniupnpd (Debian: miniupnpd-nftables)");
+            return None;
+        }
+        // It serves only a router with a public address, so it is told of one, which nobody uses.
+        self.edge.sh(&format!(
+            "nft 'table inet filter {{
+                chain miniupnpd {{ }}
+                chain prerouting_miniupnpd {{ }}
+                chain postrouting_miniupnpd {{ }}
+                chain coming {{ type nat hook prerouting priority -101; jump prerouting_miniupnpd; }}
+            }}'
+            printf '%s\\n' ext_ifname=uplink ext_ip=11.0.0.1 listening_ip=$(ls /sys/class/net | grep home) enable_natpmp=yes enable_upnp=no \
+                'allow {port} 192.168.1.0/24 0-65535' 'deny 0-65535 0.0.0.0/0 0-65535' >{}/miniupnpd.conf",
+            dir.display()
+        ));
+        let words = ["netns", "exec", &self.edge.0, "miniupnpd", "-d", "-f", "miniupnpd.conf", "-P", "miniupnpd.pid"];
+        Some(PortMapper(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap()))
+    }
+
     /// Nothing gets in or out any more.
     pub fn unplug(&self) {
         self.edge.sh("ip link set uplink down");
@@ -136,5 +160,15 @@ impl Machine {
     pub fn reconnect(&mut self) {
         self.host += 1;
         self.edge.take_address(&self.net, self.host);
+    }
+}
+
+/// A router's daemon that forwards ports on request; ended when dropped.
+#[derive(Debug)]
+pub struct PortMapper(Child);
+
+impl Drop for PortMapper {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn keys(keys: &Keys) -> Finding {
     match (&keys.account, &keys.exposed) {
         (Err(reason), _) => State::Fail.of("keys", reason),
         (Ok(_), Some(dir)) => {
-            State::Warn.of("keys", format!("key files are open to other users; run `chmod -R go= {}`", dir.display()))
+            State::Fail.of("keys", format!("key files are open to other users; run `chmod -R go= {}`", dir.display()))
         }
         (Ok(account), None) => State::Ok.of("keys", format!("account {account}")),
     }

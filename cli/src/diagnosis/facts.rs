@@ -2,7 +2,6 @@
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use anyhow::{Context as _, Result};
 use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::status::Status;
 use mesh30k_config::{Config, NetworkFile, datadir};
-use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, read_account_key};
+use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, are_exposed, read_account_key};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_node::probe::{Probe, probe_all, socket_of};
@@ -73,9 +72,7 @@ impl Keys {
     pub(crate) fn look(config: &Config) -> Self {
         let dir = datadir::keys_of(&config.node.data_dir);
         let key = read_account_key(&dir.join(ACCOUNT_KEY_FILE)).map_err(|error| sentence(&error.into()));
-        let is_exposed = |path: PathBuf| path.metadata().is_ok_and(|file| file.permissions().mode() & 0o077 != 0);
-        let mut files = dir.read_dir().into_iter().flatten().flatten();
-        let exposed = files.any(|file| is_exposed(file.path())).then_some(dir);
+        let exposed = are_exposed(&dir).then_some(dir);
         Self { account: key.map(|key| KeyPolicy::single(key.public()).account()), exposed }
     }
 }

@@ -144,6 +144,7 @@ pub(super) const KEYS: &[Key] = &[
         "",
         "Addresses others reach this node at, where that is a name or another port than it listens at.",
     ),
+    key("p2p.port_mapping", Kind::Bool, "true", "", "Ask the router to forward the port when nobody gets in."),
     key("p2p.relay", Kind::Bool, "false", "", "Carry connections between nodes behind routers; for bootstrap nodes."),
     key("p2p.max_peers", Kind::Integer(1, 1_000), "64", "peers", "Connected peers, at most."),
     key(

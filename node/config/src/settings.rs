@@ -95,6 +95,8 @@ pub struct P2pSettings {
     pub listen: Vec<String>,
     /// Multiaddresses others reach this node at.
     pub announce: Vec<String>,
+    /// Whether it asks its router to forward a port.
+    pub port_mapping: bool,
     /// Whether it relays for nodes behind routers.
     pub relay: bool,
     /// Connected peers, at most.

@@ -5,7 +5,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use mesh30k_ledger::keys::SecretKey;
@@ -28,6 +28,9 @@ pub enum IdentityError {
     /// The file does not hold 64 hexadecimal digits.
     #[error("key file {path} is damaged: it must hold 64 hexadecimal digits; restore it from a backup")]
     Damaged { path: PathBuf },
+    /// Key files that are not their owner's alone.
+    #[error("key files are open to other users; run `chmod -R go= {dir}`")]
+    Exposed { dir: PathBuf },
     /// A file that holds another kind of key.
     #[error(
         "{path} is not the key of a node's account: that is called account.key, in the folder `keys` of the node's data"
@@ -72,6 +75,18 @@ impl NodeIdentity {
         })
     }
 
+    /// As [`Self::load_or_create`], for a node that is to run with them.
+    ///
+    /// # Errors
+    /// Also [`IdentityError::Exposed`]. That is not mended here: their owner should know that they may have been read.
+    pub fn load_private(dir: &Path) -> Result<Self, IdentityError> {
+        let identity = Self::load_or_create(dir)?;
+        if are_exposed(dir) {
+            return Err(IdentityError::Exposed { dir: dir.to_owned() });
+        }
+        Ok(identity)
+    }
+
     /// The libp2p key pair.
     ///
     /// # Errors
@@ -104,6 +119,14 @@ impl NodeIdentity {
     pub const fn host_keys(&self) -> &HostKeys {
         &self.host_keys
     }
+}
+
+/// Whether a key file in `dir` grants anything to its group or to others.
+#[must_use]
+pub fn are_exposed(dir: &Path) -> bool {
+    let files = dir.read_dir().into_iter().flatten().flatten().map(|file| file.path());
+    let mut keys = files.filter(|path| path.extension().is_some_and(|ending| ending == "key"));
+    keys.any(|path| path.metadata().is_ok_and(|file| file.permissions().mode() & 0o077 != 0))
 }
 
 /// The key of a node's account, for its operator: with it they spend what the node earned and say what it offers.
@@ -188,5 +211,16 @@ mod tests {
         fs::write(&path, "not hex").unwrap();
         assert!(matches!(NodeIdentity::load_or_create(dir.path()), Err(IdentityError::Damaged { .. })));
         assert_eq!(fs::read_to_string(&path).unwrap(), "not hex");
+    }
+
+    #[test]
+    fn no_node_runs_with_keys_that_others_can_read() {
+        let dir = tempfile::tempdir().unwrap();
+        NodeIdentity::load_private(dir.path()).unwrap();
+        for (mode, is_refused) in [(0o640, true), (0o604, true), (0o400, false)] {
+            fs::set_permissions(dir.path().join("validator.key"), fs::Permissions::from_mode(mode)).unwrap();
+            let refusal = NodeIdentity::load_private(dir.path()).err();
+            assert_eq!(matches!(refusal, Some(IdentityError::Exposed { .. })), is_refused, "{mode:o}: {refusal:?}");
+        }
     }
 }

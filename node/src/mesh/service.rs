@@ -24,7 +24,7 @@ use super::ledger::MeshLedger;
 use super::post::{PostParts, Postbox};
 use super::reports::AgentReports;
 use super::trends::{self, SharedTrends};
-use crate::sectors::{SectorParts, SectorService};
+use crate::sectors::{LeftBehind, SectorParts, SectorService};
 
 /// Wishes of coordinators that wait for the host's loop, at most.
 const HOST_SIGNALS: usize = 64;
@@ -46,6 +46,8 @@ pub struct MeshParts {
     pub ledger: Arc<dyn MeshLedger>,
     /// How the hosted agents fare.
     pub reports: Arc<dyn AgentReports>,
+    /// Whether the chain went on by rules that this node does not have: then it hosts and leads no more.
+    pub is_left_behind: LeftBehind,
     /// Counters.
     pub metrics: Metrics,
 }
@@ -64,7 +66,7 @@ impl MeshService {
     /// # Errors
     /// [`AcceptError`] when lane "control" is taken.
     pub fn start(parts: MeshParts) -> Result<Self, AcceptError> {
-        let MeshParts { me, key, control, roster, groups, ledger, reports, metrics } = parts;
+        let MeshParts { me, key, control, roster, groups, ledger, reports, is_left_behind, metrics } = parts;
         let stop = CancellationToken::new();
         let inbox = control.accept(lanes::CONTROL)?;
         let context = ledger.context();
@@ -73,6 +75,7 @@ impl MeshService {
         let sectors = SectorService::start(SectorParts {
             post: post.clone(),
             groups,
+            is_left_behind,
             ledger: Arc::clone(&ledger),
             stop: stop.clone(),
         });

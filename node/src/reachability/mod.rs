@@ -2,6 +2,7 @@
 //! ledger by [`crate::join`]; see docs/operating/behind-a-router.md.
 
 mod finding;
+mod port_mapping;
 mod wire;
 mod witness;
 
@@ -10,6 +11,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
+use mesh30k_api::status::NatKind;
+use mesh30k_config::P2pSettings;
 use mesh30k_ledger::query;
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
@@ -19,6 +22,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::finding::Finding;
+use self::port_mapping::PortMapping;
 use self::wire::{Answer, Question};
 
 /// Validators asked at a time: two tell the kind of router.
@@ -33,15 +37,16 @@ const ASK_EVERY: Duration = Duration::from_secs(60);
 /// The newest finding; none before a validator has answered.
 pub type Findings = watch::Receiver<Option<Finding>>;
 
-/// Starts to ask, and to answer others. `announced` is where the operator says this node is reached, if anywhere.
+/// Starts to ask, and to answer others.
 pub(crate) fn start(
     ledger: &LedgerHandle,
     control: &Control,
-    announced: Vec<String>,
+    settings: &P2pSettings,
     stop: &CancellationToken,
 ) -> Result<Findings, AcceptError> {
     let (found, findings) = watch::channel(None);
-    let asker = Asker { ledger: ledger.clone(), control: control.clone(), announced, found };
+    let (announced, may_map_ports) = (settings.announce.clone(), settings.port_mapping);
+    let asker = Asker { ledger: ledger.clone(), control: control.clone(), announced, may_map_ports, found };
     let kept = (asker, control.accept(lanes::DIAL_BACK)?, stop.clone());
     spawn_restarted("reachability", kept, |(asker, inbox, stop)| {
         Box::pin(async {
@@ -58,7 +63,9 @@ pub(crate) fn start(
 struct Asker {
     ledger: LedgerHandle,
     control: Control,
+    /// Where the operator says this node is reached, if anywhere.
     announced: Vec<String>,
+    may_map_ports: bool,
     found: watch::Sender<Option<Finding>>,
 }
 
@@ -66,8 +73,9 @@ impl Asker {
     async fn run(&self) {
         // Each node has witnesses of its own, and keeps them while they answer.
         let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
+        let mut mapping = None;
         loop {
-            let Some(finding) = self.measure(first).await else {
+            let Some(finding) = self.find(first, &mut mapping).await else {
                 first = first.wrapping_add(1);
                 let is_known = self.found.borrow().is_some();
                 pulse::sleep(if is_known { ASK_AGAIN } else { ASK_SOON }).await;
@@ -83,13 +91,40 @@ impl Asker {
         }
     }
 
-    async fn measure(&self, first: usize) -> Option<Finding> {
+    /// Where nobody gets through a router, asks it for a port. The mapping is kept as long as validators come in by it.
+    async fn find(&self, first: usize, kept: &mut Option<PortMapping>) -> Option<Finding> {
+        if !self.announced.is_empty() {
+            return self.measure(first, Question::Announced(self.announced.clone())).await;
+        }
+        if let Some(mapping) = *kept {
+            // It outlasts a renewal that is lost.
+            return self.measure_mapped(first, mapping.ask().await.unwrap_or(mapping), kept).await;
+        }
+        let ports: BTreeSet<u16> = self.control.listen_addresses().iter().filter_map(port_of).collect();
+        let finding = self.measure(first, Question::Ports(ports.iter().copied().collect())).await?;
+        let is_shut_in = finding.addresses.is_empty() && finding.nat != Some(NatKind::None);
+        if let Some(&port) = ports.first().filter(|_| self.may_map_ports && is_shut_in)
+            && let Some(mapping) = (PortMapping { internal: port, external: port }).ask().await
+        {
+            return self.measure_mapped(first, mapping, kept).await.or(Some(finding));
+        }
+        Some(finding)
+    }
+
+    async fn measure_mapped(
+        &self,
+        first: usize,
+        mapping: PortMapping,
+        kept: &mut Option<PortMapping>,
+    ) -> Option<Finding> {
+        *kept = Some(mapping);
+        let finding = self.measure(first, Question::Ports(vec![mapping.external])).await?;
+        kept.take_if(|_| finding.addresses.is_empty());
+        Some(finding)
+    }
+
+    async fn measure(&self, first: usize, question: Question) -> Option<Finding> {
         let listening = self.control.listen_addresses();
-        let question = if self.announced.is_empty() {
-            Question::Ports(listening.iter().filter_map(port_of).collect::<BTreeSet<_>>().into_iter().collect())
-        } else {
-            Question::Announced(self.announced.clone())
-        };
         let answers = join_all(self.witnesses(first)?.into_iter().map(|peer| self.ask(peer, &question))).await;
         let answers: Vec<Answer> = answers.into_iter().flatten().collect();
         Finding::of(&question, &answers, &listening.iter().filter_map(ip_of).collect::<Vec<_>>())

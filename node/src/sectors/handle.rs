@@ -1,6 +1,7 @@
 //! What this node knows of the sectors: the copies it keeps, who coordinates, its own seats.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -39,6 +40,7 @@ struct Copies {
 
 struct Inner {
     post: Postbox,
+    is_retired: AtomicBool,
     copies: Mutex<Copies>,
     leaders: Mutex<Leaders>,
     seats: Mutex<BTreeMap<SectorId, SharedSeat>>,
@@ -62,6 +64,7 @@ impl SectorHandle {
     pub(super) fn new(post: Postbox) -> Self {
         Self(Arc::new(Inner {
             post,
+            is_retired: AtomicBool::new(false),
             copies: Mutex::default(),
             leaders: Mutex::default(),
             seats: Mutex::default(),
@@ -75,6 +78,15 @@ impl SectorHandle {
 
     pub(crate) fn post(&self) -> &Postbox {
         &self.0.post
+    }
+
+    /// Whether this node hosts and leads no more. It goes on voting: two voters that left would take their group's quorum along.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.0.is_retired.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn retire(&self) {
+        self.0.is_retired.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn me(&self) -> NodeId {

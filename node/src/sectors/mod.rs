@@ -21,5 +21,5 @@ pub use leaders::Leading;
 pub use members::{ClusterHosts, away, home_cluster, home_hosts, registrations, voters};
 pub use published::PublishedRegistry;
 pub use replica::{NewsRefusal, Replica, Taken, Trust};
-pub use service::{SectorParts, SectorService};
+pub use service::{LeftBehind, SectorParts, SectorService};
 pub use wire::{ControlAnswer, ControlMessage, ControlNotice, ControlRequest, Coordinator, SectorGossip};

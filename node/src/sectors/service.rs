@@ -44,7 +44,11 @@ pub struct SectorParts {
     pub ledger: Arc<dyn MeshLedger>,
     /// Ends the service.
     pub stop: CancellationToken,
+    pub is_left_behind: LeftBehind,
 }
+
+/// Says whether an upgrade has left this node behind, with a roster that gets no newer.
+pub type LeftBehind = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// The running service.
 pub struct SectorService {
@@ -52,6 +56,7 @@ pub struct SectorService {
     groups: GroupSet<RaftRuntime>,
     ledger: Arc<dyn MeshLedger>,
     stop: CancellationToken,
+    is_left_behind: LeftBehind,
     seen: Option<Arc<Roster>>,
     voting: BTreeSet<SectorId>,
     subscribed: BTreeSet<SectorId>,
@@ -61,13 +66,14 @@ impl SectorService {
     /// Starts the service. Everything else follows from the ledger.
     #[must_use]
     pub fn start(parts: SectorParts) -> SectorHandle {
-        let SectorParts { post, groups, ledger, stop } = parts;
+        let SectorParts { post, groups, ledger, stop, is_left_behind } = parts;
         let handle = SectorHandle::new(post);
         let service = Self {
             handle: handle.clone(),
             groups,
             ledger,
             stop,
+            is_left_behind,
             seen: None,
             voting: BTreeSet::new(),
             subscribed: BTreeSet::new(),
@@ -84,6 +90,10 @@ impl SectorService {
             has_summaries = has_summaries || subscribe(&control, lanes::TOPIC_SUMMARY).await;
             self.follow_topology(&control).await;
             self.dial_leads(&control);
+            if !self.handle.is_retired() && (self.is_left_behind)() {
+                tracing::warn!("this node hosts and leads no more until it is updated");
+                self.handle.retire();
+            }
             let is_hurried = self.look_after_copies();
             tokio::select! {
                 () = self.stop.cancelled() => return,

@@ -153,7 +153,9 @@ impl Voter {
             let mut seat = self.seat.lock();
             let seat = &mut *seat;
             // It leads itself where all hosts are behind routers, and without agents it sends no heartbeat.
-            seat.coordinator.on_seen(coordinator.node, now);
+            if !self.hub.is_retired() {
+                seat.coordinator.on_seen(coordinator.node, now);
+            }
             seat.coordinator.poll(now, stamp, &seat.state, &view)
         };
         for action in actions {

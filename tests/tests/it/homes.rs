@@ -220,3 +220,17 @@ fn homes_are_useful_in_half_a_minute_and_back_in_a_quarter() {
     assert!(median(homes.iter_mut().step_by(2).map(|home| network.changes_address(home)).collect()) <= back);
     assert!(network.sleeps(&mut homes[1], Duration::from_secs(600)) <= back);
 }
+
+#[test]
+#[ignore = "needs miniupnpd, and a network of its own: make soak"]
+fn a_home_has_its_router_forward_a_port_unless_it_is_told_not_to() {
+    let mut network = Network::found().expect("a laboratory");
+    for (flags, reached) in [("", Reachability::Direct), ("--set p2p.port_mapping=false", Reachability::Relayed)] {
+        let mut home = network.site(Some(Router::PortRestricted));
+        // Not the port that it asks for.
+        let Some(_daemon) = home.machine.grant_port(7431, home.shell.home()) else { return };
+        home.join(&format!("--agents 2 {flags}"));
+        home.wait_for(&format!("it is reached: {reached:?}"), |status| status.reachability == reached);
+        network.useful(&home, Stopwatch::start(), "the dial back");
+    }
+}

@@ -71,9 +71,9 @@ impl Dispatcher {
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
         }
-        let admitted = opened.as_ref().ok().map(|message| inbound.admit(&rule_of(message).quota));
+        let admitted = inbound.admit(&opened.as_ref().map_or(&access::CONTROL_VOID, rule_of).quota);
         let Inbound { peer, reply, .. } = inbound;
-        if let Some(Err(over)) = admitted {
+        if let Err(over) = admitted {
             if let Some(reply) = reply {
                 reply.refuse(&over.to_string());
             }
@@ -160,7 +160,7 @@ impl Dispatcher {
         let (host, now) = (signed.batch.host, self.post.now());
         let Some(batch) = self.verified(signed) else { return };
         let home = home_cluster(&self.post.roster().load(), host, sector);
-        let batch = match home {
+        let batch = match home.filter(|_| !self.sectors.is_retired()) {
             Some(home) => match self.desk.take(home, batch, now) {
                 Some(batch) => batch,
                 None => return,

@@ -47,7 +47,7 @@ struct Host {
     signed_by: PublicKey,
 }
 
-/// Sends heartbeats until cancelled; then says farewell.
+/// Sends heartbeats until cancelled or retired; then says farewell.
 pub(in crate::mesh) async fn run(
     post: &Postbox,
     sectors: &SectorHandle,
@@ -59,14 +59,11 @@ pub(in crate::mesh) async fn run(
     let signed_by = post.key().public();
     let mut host = Host { me: post.me(), post, sectors, reports, heartbeats: BTreeMap::new(), signed_by };
     let mut changes = host.sectors.changes();
-    loop {
+    while !host.sectors.is_retired() {
         host.look();
         let every = if host.is_unheard() { HURRY_EVERY } else { LOOK_EVERY };
         tokio::select! {
-            () = stop.cancelled() => {
-                host.farewell();
-                return;
-            }
+            () = stop.cancelled() => break,
             signal = signals.recv() => match signal {
                 Some(signal) => host.on_signal(signal),
                 None => return,
@@ -76,6 +73,7 @@ pub(in crate::mesh) async fn run(
             () = pulse::sleep(every) => {}
         }
     }
+    host.farewell();
 }
 
 impl Host {

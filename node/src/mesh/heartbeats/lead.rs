@@ -127,7 +127,8 @@ pub(in crate::mesh) async fn run(desk: &LeadDesk, post: &Postbox, sectors: &Sect
     let mut told = Told::default();
     loop {
         let now = post.now();
-        let led = sectors.led_by(me, now);
+        // The leases of a lead that says nothing go to others.
+        let led = if sectors.is_retired() { BTreeMap::new() } else { sectors.led_by(me, now) };
         post.metrics().set_leads("lead", i64::try_from(led.len()).unwrap_or(i64::MAX));
         desk.set_led(&led, post, now);
         told.retain(&led);

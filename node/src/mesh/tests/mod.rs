@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId, TimeMs};
+use mesh30k_runtime::{access, lanes};
 
 use super::{FreezeError, FreezeHandle, MeshHandle};
 use until::until;
@@ -118,4 +119,35 @@ async fn a_freeze_is_obeyed_everywhere_on_receipt_and_a_thaw_lifts_it() {
     let stranger = world.signed_by_stranger(Operation::Thaw(Thaw { scope, reason }));
     let refused = nodes[0].handle().freezes().submit(stranger);
     assert!(matches!(refused, Err(FreezeError::Order(_))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_of_an_unknown_version_are_answered_within_a_quota() {
+    let nodes = World::new(5, HOSTS).start().await;
+    let (asker, asked) = (nodes[4].handle().post().control(), nodes[3].handle().post().control().local_peer_id());
+    let ask = || asker.request(asked, lanes::CONTROL, vec![200_u8, 0].into(), Duration::from_secs(20));
+    let (per_minute, mut answered) = (access::CONTROL_VOID.quota.per_minute, 0);
+    let refusal = loop {
+        match ask().await {
+            Ok(_) => answered += 1,
+            Err(refusal) => break format!("{refusal:?}"),
+        }
+        // A new minute may begin meanwhile.
+        assert!(answered <= 2 * per_minute, "all are answered");
+    };
+    assert!(answered > 0 && refusal.contains("other versions"), "after {answered}: {refusal}");
+    assert!(asker.is_connected(&asked), "a newer version is no offence");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_an_upgrade_left_behind_hosts_and_leads_no_more() {
+    let nodes = World::new(5, HOSTS).start().await;
+    let (mesh, patience) = (nodes[0].handle(), Duration::from_secs(60));
+    let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
+    let lead = || mesh.lead_of(CLUSTER).map(|(lead, _)| lead);
+    until("all agents are active and led", patience, || active_in(mesh) == all && lead().is_some()).await;
+    let old = lead().unwrap_or(NodeId(HOSTS));
+    nodes.iter().find(|node| node.handle().me() == old).unwrap().leave_behind();
+    until("its agents have left", patience, || active_in(mesh) == all - AGENTS_EACH).await;
+    until("another node leads", patience, || lead().is_some_and(|lead| lead != old)).await;
 }

@@ -1,6 +1,7 @@
 //! Nodes and a ledger for the tests: transactions are executed at once, everybody reads the same state.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -273,6 +274,7 @@ pub(super) struct TestNode {
     roster: SharedRoster,
     mesh: Arc<MeshService>,
     events: JoinHandle<()>,
+    is_left_behind: Arc<AtomicBool>,
 }
 
 impl TestNode {
@@ -297,6 +299,8 @@ impl TestNode {
             supervise::spawn("raft-lane", raft::serve(inbox, rule, groups.clone(), roster.clone()));
         }
         let agents = roster.load().hosted_by(me).map(|agent| agent.id).collect();
+        let is_left_behind = Arc::new(AtomicBool::new(false));
+        let told = Arc::clone(&is_left_behind);
         let mesh = MeshService::start(MeshParts {
             me,
             key: key(number).into(),
@@ -305,11 +309,16 @@ impl TestNode {
             groups: groups.clone(),
             ledger: Arc::<TestLedger>::clone(ledger),
             reports: Arc::new(StaticReports::new(agents)),
+            is_left_behind: Arc::new(move || told.load(Ordering::Relaxed)),
             metrics: Metrics::new().unwrap(),
         });
         let mesh = Arc::new(mesh.unwrap());
         let events = supervise::spawn("gossip", deliver(events, Arc::clone(&mesh)));
-        Self { control, groups, roster, mesh, events }
+        Self { control, groups, roster, mesh, events, is_left_behind }
+    }
+
+    pub(super) fn leave_behind(&self) {
+        self.is_left_behind.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn handle(&self) -> &MeshHandle {

@@ -89,7 +89,8 @@ fn a_machine_that_is_unfit_is_told_with_cause_and_remedy() {
     says(&shell.run(&["node", "init", "--network", "net/network.json", "--dir", "mine"]), 0, &[]);
     let key = home.path().join("mine/keys/account.key");
     fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
-    says(&shell.run(&["doctor", "--dir", "mine"]), 1, &["warn keys key files are open to other users; run `chmod"]);
+    says(&shell.run(&["doctor", "--dir", "mine"]), 1, &["FAIL keys key files are open to other users; run `chmod"]);
+    says(&join(&[]), 1, &["key files are open to other users"]);
     fs::write(&key, "").unwrap();
     for answer in [join(&[]), shell.run(&["doctor", "--dir", "mine"])] {
         says(&answer, 1, &["account.key is damaged", "restore it"]);
