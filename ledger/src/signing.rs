@@ -50,6 +50,7 @@ pub enum Domain {
     RestartStatement,
     NodeRegistration,
     NetworkFile,
+    CouncilAnswer,
 }
 
 impl Domain {
@@ -75,6 +76,7 @@ impl Domain {
             Self::RestartStatement => "mesh30k restart statement v1",
             Self::NodeRegistration => "mesh30k node registration v1",
             Self::NetworkFile => "mesh30k network file v1",
+            Self::CouncilAnswer => "mesh30k council answer v1",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A client of a node, and what is done with several requests: transactions, events, tasks.
 
 pub mod carbon_book;
+pub mod councils;
 pub mod events;
 pub mod operations;
 mod paths;

@@ -13,6 +13,7 @@ pub mod claims;
 pub mod client;
 mod clock;
 pub mod contributions;
+pub mod councils;
 pub mod escrows;
 pub mod events;
 pub mod freezes;

@@ -12,6 +12,7 @@
 #![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
 
 pub mod clock;
+pub mod council;
 pub mod delay;
 pub mod event;
 pub mod freeze;

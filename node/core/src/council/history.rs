@@ -1,0 +1,42 @@
+//! What one attached agent did in events: how long it took, and how often others asked it.
+
+use std::collections::VecDeque;
+
+use crate::time::MeshTimeUs;
+
+/// Events pay nothing, so a program works for at most so many of others in any hour.
+pub const EVENTS_PER_HOUR: usize = 60;
+const HOUR_US: i64 = 3_600_000_000;
+/// Durations that foretell the next.
+const DURATIONS: usize = 8;
+/// The least that a program is given: one that was quick may have to be started anew.
+const MIN_NEEDS_US: i64 = 1_000_000;
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    durations_us: VecDeque<i64>,
+    asked: VecDeque<MeshTimeUs>,
+}
+
+impl History {
+    /// Twice the longest of its last answers, for questions differ; `else_us` stands for them while there is none.
+    pub(super) fn needs_us(&self, else_us: i64) -> i64 {
+        self.durations_us.iter().copied().max().unwrap_or(else_us).saturating_mul(2).max(MIN_NEEDS_US)
+    }
+
+    /// It took so long, or was stopped after so long.
+    pub(super) fn record(&mut self, duration_us: i64) {
+        self.durations_us.push_front(duration_us);
+        self.durations_us.truncate(DURATIONS);
+    }
+
+    /// Takes one event from the budget; false when there is none left.
+    pub(super) fn spend(&mut self, now: MeshTimeUs) -> bool {
+        self.asked.retain(|at| now.since_us(*at) < HOUR_US);
+        let has_budget = self.asked.len() < EVENTS_PER_HOUR;
+        if has_budget {
+            self.asked.push_back(now);
+        }
+        has_budget
+    }
+}
