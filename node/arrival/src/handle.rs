@@ -1,5 +1,7 @@
 //! The arrival thread as the rest of the node sees it.
 
+mod councils;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

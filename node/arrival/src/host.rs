@@ -3,6 +3,7 @@
 mod figures;
 mod pace;
 mod quiet;
+mod seats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -19,6 +20,7 @@ use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope};
 use self::figures::AgentFigures;
 use self::pace::Pace;
 use self::quiet::{Quiet, Spell};
+use self::seats::Seats;
 use super::book::{Book, EVENTS_MAX};
 use super::bundle::Bundles;
 use super::context::Context;
@@ -44,6 +46,7 @@ pub(super) struct Host {
     frozen: BTreeSet<AgentId>,
     figures: AgentFigures,
     quiet: Quiet,
+    seats: Seats,
     staged: Book<EventId, StagedEvent>,
     /// Who acted last for the clusters of these agents, by their own word.
     acting: BTreeMap<ClusterId, (NodeId, Tenure)>,
@@ -59,6 +62,7 @@ impl Host {
             frozen: BTreeSet::new(),
             figures: AgentFigures::default(),
             quiet: Quiet::new(context.me.0),
+            seats: Seats::default(),
             staged: Book::new(EVENTS_MAX),
             acting: BTreeMap::new(),
             context_hash: context_hash(&context.chain, &context.rules),
@@ -107,6 +111,7 @@ impl Host {
 
     /// Does what is due at the agents.
     pub(super) fn poll(&mut self, context: &mut Context) {
+        self.poll_seats(context);
         let now_us = context.clock.now().wall_us;
         if self.agents.next_wakeup_us().is_some_and(|at| at <= now_us) {
             let actions = self.agents.poll(now_us);
@@ -115,8 +120,11 @@ impl Host {
     }
 
     /// When there is something to do, by the machine's clock.
-    pub(super) fn next_wakeup_us(&self) -> Option<i64> {
-        [self.agents.next_wakeup_us(), self.quiet.next_us()].into_iter().flatten().min()
+    pub(super) fn next_wakeup_us(&self, context: &Context) -> Option<i64> {
+        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.seats.next_wakeup_us(context)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Whether the instants around some T have come, in which nothing but releases should be done.
@@ -133,12 +141,14 @@ impl Host {
             loop {
                 let now_us = context.clock.now().wall_us;
                 waiting.extend(self.agents.poll_around_target(now_us));
+                self.poll_seats(context);
                 if now_us >= end_us {
                     break;
                 }
                 pace = pace.woken(due_us, now_us);
                 let next_us = self.agents.next_around_target_us(pace.together_us()).unwrap_or(end_us);
                 due_us = next_us.max(now_us.saturating_add(pace.apart_us())).min(end_us);
+                due_us = self.seats.next_wakeup_us(context).map_or(due_us, |seat_us| seat_us.min(due_us));
                 sleep_until(context, due_us);
             }
         }
@@ -198,6 +208,7 @@ impl Host {
         }
         self.note(context, now, message);
         self.agents.on_message(now.wall_us, message);
+        self.tell_programs(context, now, cluster, message);
         if let HostMessage::Stage(signed) = message
             && Question::of(&signed.event) == Some(Question::Unknown)
         {

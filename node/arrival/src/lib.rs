@@ -1,8 +1,9 @@
-//! Events in a node: one thread for the four roles that a node may have in them.
+//! Events in a node: one thread for the roles that a node may have in them.
 //!
 //! The `orchestrator` starts an event and hands it to the coordinators of sectors, a `coordinator` to the leads of clusters, a
 //! `lead` to the hosts of agents, each early enough, and a `host` has its agents release at T. A node may be all of these at
 //! once: the `router` gives each message to its role, and what a node sends to itself goes through a queue in the same loop.
+//! Councils of attached agents go from their `convener` straight to the hosts.
 //!
 //! Timers of events are finer than an async runtime's, so all this lives on a thread of its own that sleeps until the next
 //! instant or the next frame. The roles only act; what to send and when is decided by the machines of
@@ -14,6 +15,7 @@ mod answers;
 mod book;
 mod bundle;
 mod context;
+mod convener;
 mod coordinator;
 mod handle;
 mod harness;
@@ -21,6 +23,7 @@ mod host;
 mod lead;
 mod mailbox;
 mod orchestrator;
+mod programs;
 mod question;
 mod refusal;
 mod report;
@@ -48,6 +51,7 @@ use mesh30k_ledger::types::NodeId;
 pub use handle::{ArrivalHandle, follow_rules, serve};
 pub use harness::Harness;
 pub use orchestrator::{Admission, PlanAsk};
+pub use programs::{Cue, EventWork, Program, Programs};
 pub use refusal::EventError;
 pub use topology::Selection;
 pub use view::{ArrivalClock, KeySource, Link, MeshView, Now, P2pLink, Rules, RulesSource};

@@ -1,5 +1,6 @@
 //! Why messages and events are refused.
 
+use mesh30k_core::council::InvalidMotion;
 use mesh30k_core::event::{EventId, GatherError, InvalidEvent, PlanError};
 use mesh30k_core::lead::LeaseError;
 use mesh30k_core::time::TimeUs;
@@ -112,6 +113,12 @@ pub enum EventError {
     /// It means nobody.
     #[error("event selects no agent, at least 1 is needed; scope, classes, capabilities and names must leave one")]
     EmptySet,
+    /// A council out of its bounds.
+    #[error(transparent)]
+    Motion(#[from] InvalidMotion),
+    /// A council of nobody.
+    #[error("none of the agents meant has a program attached now; attach one with `mesh30k agent attach`")]
+    NoProgram,
     /// It names agents that are not on the ledger.
     #[error("event names {unknown} agents that are not on the ledger, the first is agent {first}; 0 are allowed")]
     UnknownAgents { first: AgentId, unknown: u64 },
@@ -150,7 +157,8 @@ impl EventError {
             Self::InPast { .. } => "start_in_past",
             Self::TooFarAhead { .. } => "start_too_far_ahead",
             Self::InsufficientLead { .. } => "start_insufficient_lead",
-            Self::EmptySet => "start_empty_set",
+            Self::EmptySet | Self::NoProgram => "start_empty_set",
+            Self::Motion(_) => "start_limit",
             Self::UnknownAgents { .. } => "start_unknown_agents",
             Self::TooMany { .. } => "start_too_many",
             Self::Duplicate(_) => "start_duplicate",

@@ -7,6 +7,7 @@ use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
 
 use super::context::Context;
+use super::convener::Convener;
 use super::coordinator::Coordinator;
 use super::host::Host;
 use super::lead::Lead;
@@ -23,13 +24,14 @@ pub(super) const REFRESH_US: i64 = 500_000;
 const PUBLISH_US: i64 = 2_000_000;
 const PUBLISH_FORMING_US: i64 = 500_000;
 
-/// The four roles a node may have in an event, and what they share. Everything happens on one thread.
+/// The roles a node may have in an event, and what they share. Everything happens on one thread.
 pub(super) struct Router {
     context: Context,
     orchestrator: Orchestrator,
     coordinator: Coordinator,
     lead: Lead,
     host: Host,
+    convener: Convener,
     next_refresh_us: i64,
     next_publish_us: i64,
 }
@@ -40,6 +42,7 @@ impl Router {
             orchestrator: Orchestrator::new(context.rules.params),
             coordinator: Coordinator::default(),
             lead: Lead::default(),
+            convener: Convener::default(),
             host,
             context,
             next_refresh_us: i64::MIN,
@@ -65,6 +68,12 @@ impl Router {
             Input::Cancel { event, answer } => {
                 let _ = answer.send(self.orchestrator.cancel(&mut self.context, event));
             }
+            Input::Council(ask) => {
+                self.refresh();
+                self.convener.ask(&mut self.context, ask);
+            }
+            Input::Answer { seat, answer } => self.host.on_answer(&mut self.context, seat, answer),
+            Input::Cue { seat, answer } => drop(answer.send(self.host.cue(seat))),
             Input::Nudge => self.refresh(),
             Input::Stop => {}
         }
@@ -89,6 +98,7 @@ impl Router {
         self.poll_parents();
         self.deliver_local();
         self.orchestrator.answer_waiting(&mut self.context);
+        self.convener.poll(&mut self.context);
         self.host.poll(&mut self.context);
     }
 
@@ -125,8 +135,9 @@ impl Router {
         }
         let now = self.context.clock.now();
         let mesh = [self.lead.next_wakeup(), self.coordinator.next_wakeup(), self.orchestrator.next_wakeup()];
-        let mesh_us = mesh.into_iter().flatten().map(|at| now.wall_at(at));
-        let wall_us = [Some(self.next_refresh_us), self.host.next_wakeup_us(), self.orchestrator.next_answer_us()];
+        let mesh_us = mesh.into_iter().flatten().chain(self.convener.next_wakeup()).map(|at| now.wall_at(at));
+        let wall_us =
+            [Some(self.next_refresh_us), self.host.next_wakeup_us(&self.context), self.orchestrator.next_answer_us()];
         let next_us = mesh_us.chain(wall_us.into_iter().flatten()).min().unwrap_or(now.wall_us);
         next_us.saturating_sub(now.wall_us).max(0)
     }
@@ -221,6 +232,11 @@ impl Router {
                 self.coordinator.on_watch(&mut self.context, now, from, sector, is_news)
             }
             Message::LeadTimes { reports } => self.accept_lead_times(from, reports, now),
+            Message::ToHost(message) => self.host.on_convener(&mut self.context, now, from, message),
+            Message::ToConvener(message) => {
+                self.convener.on_host(&self.context, from, message);
+                Ok(())
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use mesh30k_core::event::{EventId, GatherError, GatherRequest};
@@ -13,6 +13,7 @@ use mesh30k_runtime::telemetry::Metrics;
 use tokio::sync::watch;
 
 use super::harness::Harness;
+use super::programs::Programs;
 use super::report::{ReportEntry, Reports};
 use super::upcoming::Upcoming;
 use super::view::{ArrivalClock, Rules};
@@ -28,6 +29,7 @@ pub(super) struct Shared {
     pub(super) harness: Harness,
     pub(super) metrics: Metrics,
     pub(super) changed: watch::Sender<u64>,
+    pub(super) programs: OnceLock<Arc<dyn Programs>>,
     /// What was last said from outside; the thread looks at it when nudged, and by itself.
     rules: ArcSwap<Rules>,
     freezes: ArcSwap<FreezeView>,
@@ -50,6 +52,7 @@ impl Shared {
             harness,
             metrics,
             changed: watch::Sender::new(0),
+            programs: OnceLock::new(),
             rules: ArcSwap::from_pointee(rules),
             freezes: ArcSwap::default(),
             stopped: AtomicBool::new(false),

@@ -4,13 +4,16 @@ use std::iter;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_core::council::SeatId;
 use mesh30k_core::event::EventId;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::Running;
 use tokio::sync::oneshot;
 
+use super::convener::CouncilAsk;
 use super::mailbox::{Nothing, Receiver};
 use super::orchestrator::Ask;
+use super::programs::Cue;
 use super::router::{REFRESH_US, Router};
 
 /// What may wait for the thread; beyond, new frames are dropped and counted.
@@ -32,6 +35,17 @@ pub(super) enum Input {
     Cancel {
         event: EventId,
         answer: oneshot::Sender<bool>,
+    },
+    Council(CouncilAsk),
+    /// What an attached program prepared; none when it failed.
+    Answer {
+        seat: SeatId,
+        answer: Option<String>,
+    },
+    /// It wants to act at T.
+    Cue {
+        seat: SeatId,
+        answer: oneshot::Sender<Option<Cue>>,
     },
     /// Something outside changed: look.
     Nudge,

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::NodeId;
 
 use super::refusal::Refusal;
@@ -39,6 +40,11 @@ impl Transport {
 
     pub(super) const fn me(&self) -> NodeId {
         self.me
+    }
+
+    /// The host key in force.
+    pub(super) fn key(&self) -> Arc<SecretKey> {
+        (self.key)()
     }
 
     /// Sends to a node; what can't be sent is counted.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
+use mesh30k_core::council::{ToConvener, ToHost};
 use mesh30k_core::event::{DownMessage, EventId, HostMessage, HostReply, LeadTimeReport, Probe, UpMessage};
 use mesh30k_core::lead::Tenure;
 use mesh30k_core::wire::{
@@ -72,6 +73,10 @@ pub(super) enum Message {
     /// To a coordinator: what the clusters need that a node leads there. A message for each would be most of what an idle mesh
     /// sends.
     LeadTimes { reports: Vec<ClusterLeadTimes> },
+    /// From the convener of a council.
+    ToHost(ToHost),
+    /// From a host of its members.
+    ToConvener(ToConvener),
 }
 
 /// What leads and hosts tell each other often, and need not tell alone.
@@ -104,6 +109,7 @@ impl Message {
                 Priority::High
             }
             Self::Host { message: HostMessage::Cancel { .. } | HostMessage::Rights(_), .. } => Priority::Critical,
+            Self::ToHost(_) | Self::ToConvener(_) => Priority::High,
             Self::Watch { .. } => Priority::Background,
             Self::Up { .. } | Self::LeadTimes { .. } | Self::Reply { .. } | Self::Bundle { .. } | Self::Host { .. } => {
                 Priority::Normal

@@ -204,6 +204,12 @@ impl Barrier {
         actions
     }
 
+    /// Whether a seat is still remembered.
+    #[must_use]
+    pub fn contains(&self, seat: SeatId) -> bool {
+        self.seats.contains_key(&seat)
+    }
+
     #[must_use]
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
         self.seats.values().map(Seat::next_wakeup).min()
@@ -225,7 +231,7 @@ impl Seat {
         let mut actions = Vec::new();
         if !std::mem::replace(&mut held.is_cued, true) {
             let cue = BarrierAction::Cue { seat: id, target: self.target };
-            actions.push(if now <= self.target { cue } else { BarrierAction::Stop(id) });
+            actions.push(if now < self.target { cue } else { BarrierAction::Stop(id) });
         }
         if now >= self.target
             && let State::Held(Held { answer, salt, ready, list, .. }) = std::mem::replace(&mut self.state, State::Over)

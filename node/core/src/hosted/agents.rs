@@ -1,5 +1,6 @@
 //! All hosted agents of one host as one machine.
 
+mod programs;
 mod slots;
 
 use std::collections::BTreeMap;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId};
 
+pub use self::programs::ProgramState;
 use self::slots::Slot;
 use super::counters::HostedCounters;
 use super::due::{DueQueue, HostedAction, Item, MAX_DUE, SlotKey, Step};
@@ -77,6 +79,7 @@ pub struct HostedAgents<H: Environment = ReplayedEnvironment> {
     agents: BTreeMap<AgentId, Hosted<H::Around>>,
     staged: BTreeMap<EventId, Staged>,
     slots: BTreeMap<SlotKey, Slot>,
+    programs: BTreeMap<SlotKey, ProgramState>,
     due: DueQueue,
     releases: Releases,
     counters: HostedCounters,
@@ -100,6 +103,7 @@ impl<H: Environment> HostedAgents<H> {
             agents: BTreeMap::new(),
             staged: BTreeMap::new(),
             slots: BTreeMap::new(),
+            programs: BTreeMap::new(),
             due: DueQueue::default(),
             releases: Releases::default(),
             counters: HostedCounters::default(),

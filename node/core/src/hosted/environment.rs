@@ -46,11 +46,12 @@ pub trait Environment: Debug {
 }
 
 /// With none, an agent is a part of its node: there is no way between the two, it reads the machine's clock and has nothing to prepare.
+/// So is every attached agent: nothing is imitated around a real program.
 impl<E: Environment> Environment for Option<E> {
     type Around = Option<E::Around>;
 
     fn around(&self, now_us: i64, agent: &HostedAgent) -> Self::Around {
-        self.as_ref().map(|environment| environment.around(now_us, agent))
+        self.as_ref().filter(|_| !agent.is_attached()).map(|environment| environment.around(now_us, agent))
     }
 }
 

@@ -17,7 +17,7 @@ mod replay;
 mod rounds;
 mod virtual_clock;
 
-pub use agents::{HostedAgent, HostedAgents, PauseChange};
+pub use agents::{HostedAgent, HostedAgents, PauseChange, ProgramState};
 pub use counters::HostedCounters;
 pub use due::{HarnessRecord, HostedAction, MAX_DUE};
 pub use environment::{AgentEnvironment, Environment, Replayed, ReplayedEnvironment};

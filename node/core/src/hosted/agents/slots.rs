@@ -6,7 +6,7 @@ use super::super::ack_spread::leaves_us;
 use super::super::due::{HarnessRecord, HostedAction, Item, SlotKey, Step, slots_of};
 use super::super::environment::{AgentEnvironment, Environment};
 use super::super::rounds::round_us;
-use super::{HostedAgents, bump};
+use super::{HostedAgents, ProgramState, bump};
 use crate::clock::guarded_target;
 use crate::delay::kappa;
 use crate::event::{AgentAnswer, AgentSlot, AnswerBody, ConflictKind, EventId, SlotRight, SlotState};
@@ -26,6 +26,12 @@ pub(super) struct Slot {
     /// True time until which it holds; long past where it acts as soon as it can.
     hold_us: i64,
     armed_us: Option<i64>,
+}
+
+impl Slot {
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self.machine.state(), SlotState::Cancelled | SlotState::Conflict)
+    }
 }
 
 impl<H: Environment> HostedAgents<H> {
@@ -103,9 +109,32 @@ impl<H: Environment> HostedAgents<H> {
         if hosted.frozen {
             return bump(&mut self.counters.frozen);
         }
+        if self.programs.contains_key(&key) {
+            let now = hosted.around.read(now_us);
+            return self.follow_program(now_us, now, key);
+        }
         if let Some(work_us) = hosted.around.work_us(now_us, kappa(weight_milli, 0)) {
             let hold_us = slot.hold_us;
             self.plan_step(now_us.saturating_add(work_us), hold_us, Step::WorkDone { key });
+        }
+    }
+
+    /// Acts once on the last word of a slot's program.
+    fn follow_program(&mut self, now_us: i64, now: LocalTimeUs, key: SlotKey) {
+        let Some(slot) = self.slots.get_mut(&key) else { return };
+        match self.programs.insert(key, ProgramState::Working) {
+            Some(ProgramState::Done) => {
+                // The lead must not learn the program's time as this agent's: every later event would wait for it.
+                slot.start = now;
+                self.plan(now_us, Item::Step { step: Step::WorkDone { key }, as_of_us: None });
+            }
+            Some(ProgramState::Failed) => {
+                slot.machine.conflict();
+                let (cluster, kind) = (slot.cluster, ConflictKind::CapabilityMismatch);
+                let body = AnswerBody::Conflict { event: key.event, kind, detail: Hash::ZERO };
+                self.answer(now_us, cluster, (key.agent, key.slot), body);
+            }
+            Some(ProgramState::Working) | None => {}
         }
     }
 
@@ -237,6 +266,7 @@ impl<H: Environment> HostedAgents<H> {
 
     pub(super) fn expire(&mut self, event: EventId) {
         self.staged.remove(&event);
+        self.programs.retain(|key, _| key.event != event);
         let ended: Vec<SlotKey> = self.slots.range(slots_of(event)).map(|(key, _)| *key).collect();
         for key in ended {
             self.slots.remove(&key);

@@ -1,0 +1,144 @@
+//! The convener's role: finds attached agents, puts a question to their hosts, closes the list of commitments and checks what is
+//! revealed.
+
+mod roll_call;
+
+use std::collections::BTreeMap;
+
+use mesh30k_api::councils::{CouncilPlan, CouncilRequest};
+use mesh30k_core::council::{Council, InvalidMotion, Motion, ToConvener, ToHost};
+use mesh30k_core::event::{Event, EventId, SignedEvent};
+use mesh30k_core::time::TimeUs;
+use mesh30k_ledger::types::NodeId;
+use tokio::sync::{oneshot, watch};
+
+use self::roll_call::RollCall;
+use super::context::Context;
+use super::refusal::EventError;
+use super::wire::Message;
+
+/// Councils remembered, each with up to 1 MiB of answers; and roll calls under way.
+const COUNCILS_MAX: usize = 32;
+
+type Answer<T> = oneshot::Sender<Result<T, EventError>>;
+
+/// What the rest of the node may want of the convener.
+pub(super) enum CouncilAsk {
+    /// `seed` is random.
+    Plan {
+        request: CouncilRequest,
+        only_own: bool,
+        seed: u64,
+        answer: Answer<CouncilPlan>,
+    },
+    Convene(Box<SignedEvent>, Answer<Council>),
+    /// By this node's own right, which no other host heeds.
+    ConveneOwn(Box<Event>, Answer<Council>),
+    Watch(EventId, oneshot::Sender<Option<watch::Receiver<Council>>>),
+}
+
+#[derive(Default)]
+pub(super) struct Convener {
+    calls: BTreeMap<u64, (RollCall, Answer<CouncilPlan>)>,
+    /// Those under way.
+    open: BTreeMap<EventId, Council>,
+    /// A copy of each as its last phase began: readers never hold what this thread works on at T.
+    shown: BTreeMap<EventId, watch::Sender<Council>>,
+}
+
+impl Convener {
+    pub(super) fn ask(&mut self, context: &mut Context, ask: CouncilAsk) {
+        match ask {
+            CouncilAsk::Plan { answer, .. } if self.calls.len() >= COUNCILS_MAX => {
+                drop(answer.send(Err(EventError::Busy)))
+            }
+            CouncilAsk::Plan { request, only_own, seed, answer } => {
+                match RollCall::send(context, request, only_own, seed) {
+                    Ok(call) => drop(self.calls.insert(seed, (call, answer))),
+                    Err(error) => drop(answer.send(Err(error))),
+                }
+            }
+            CouncilAsk::Convene(signed, answer) => {
+                let verified = signed.verify(&context.chain, &context.rules.operators).map_err(EventError::from);
+                drop(answer.send(verified.and_then(|()| self.convene(context, &signed))));
+            }
+            CouncilAsk::ConveneOwn(event, answer) => {
+                let signed = event.sign(&context.chain, &context.transport.key());
+                drop(answer.send(self.convene(context, &signed)));
+            }
+            CouncilAsk::Watch(id, answer) => drop(answer.send(self.shown.get(&id).map(watch::Sender::subscribe))),
+        }
+    }
+
+    fn convene(&mut self, context: &mut Context, signed: &SignedEvent) -> Result<Council, EventError> {
+        let event = &signed.event;
+        let convener = Motion::of(event)?.convener;
+        if convener != context.me {
+            return Err(InvalidMotion::Convener(convener).into());
+        }
+        if self.shown.contains_key(&event.id) {
+            return Err(EventError::Duplicate(event.id));
+        }
+        context.topology.check_named(&event.agents)?;
+        let host_of = |agent| context.topology.roster().agents.get(&agent).map(|record| record.node);
+        let council = Council::open(context.clock.now().mesh, event.clone(), host_of)?;
+        if self.shown.len() >= COUNCILS_MAX {
+            let oldest = self.shown.keys().copied().find(|id| !self.open.contains_key(id));
+            self.shown.remove(&oldest.ok_or(EventError::TooMany { under_way: self.open.len(), limit: COUNCILS_MAX })?);
+        }
+        tell_hosts(context, &council, &ToHost::Summon(Box::new(signed.clone())));
+        self.shown.insert(event.id, watch::Sender::new(council.clone()));
+        self.open.insert(event.id, council.clone());
+        Ok(council)
+    }
+
+    /// The word of a host; what does not count is counted.
+    pub(super) fn on_host(&mut self, context: &Context, from: NodeId, message: ToConvener) {
+        let counts = match message {
+            ToConvener::Present { call, candidates } => {
+                self.calls.get_mut(&call).is_some_and(|(call, _)| call.on_present(from, &candidates))
+            }
+            ToConvener::Commit { event, commitment } => {
+                self.open.get_mut(&event).is_some_and(|council| council.on_commit(from, commitment))
+            }
+            ToConvener::Absent { event, agent, why } => {
+                self.open.get_mut(&event).is_some_and(|council| council.on_absent(from, agent, why))
+            }
+            ToConvener::Reveal { event, reveal } => self.open.get_mut(&event).is_some_and(|council| {
+                let heard = council.on_reveal(&context.chain, from, context.topology.host_key(from), *reveal);
+                heard.inspect_err(|forgery| tracing::debug!(%from, %event, %forgery, "an answer was refused")).is_ok()
+            }),
+        };
+        if !counts {
+            context.shared.count("council");
+        }
+    }
+
+    /// Does what is due, and what the last messages made possible.
+    pub(super) fn poll(&mut self, context: &mut Context) {
+        let now = context.clock.now().mesh;
+        for (_, (call, answer)) in self.calls.extract_if(.., |_, (call, _)| call.is_over(now)) {
+            drop(answer.send(call.plan(now, context.me)));
+        }
+        for (id, council) in &mut self.open {
+            let close = council.poll(now);
+            if let Some(close) = &close {
+                tell_hosts(context, council, close);
+            }
+            if let Some(shown) = self.shown.get(id).filter(|_| close.is_some() || council.is_complete()) {
+                shown.send_replace(council.clone());
+            }
+        }
+        self.open.retain(|_, council| !council.is_complete());
+    }
+
+    pub(super) fn next_wakeup(&self) -> Option<TimeUs> {
+        self.calls.values().map(|(call, _)| call.until).chain(self.open.values().filter_map(Council::next_wakeup)).min()
+    }
+}
+
+fn tell_hosts(context: &mut Context, council: &Council, message: &ToHost) {
+    for host in council.hosts() {
+        context.transport.send(host, Message::ToHost(message.clone()));
+    }
+}
