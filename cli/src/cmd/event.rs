@@ -1,12 +1,13 @@
 //! `mesh30k event`: start events and see how they arrived.
 
+mod council;
 mod delegate;
 mod gather;
 mod list;
 mod pipeline;
 mod steps;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -74,6 +75,16 @@ pub(crate) enum Event {
         sample: Option<u32>,
         #[command(flatten)]
         options: EventOptions,
+    },
+    /// Attached agents answer a question each alone; all answers are revealed at one instant, so that none can copy.
+    #[command(after_help = "Examples: mesh30k event council \"Is 91 prime?\" --sample 5\n          \
+                            mesh30k event council \"Ship it?\" --people --in-ms 120000 --out council.json")]
+    Council(council::Council),
+    /// Checks the transcript of a council against the keys on the ledger: who said what.
+    #[command(after_help = "Example: mesh30k event verify council.json")]
+    Verify {
+        /// What `mesh30k event council --out` wrote.
+        file: PathBuf,
     },
     /// A task to the best agent for it, found in the registry; paid and proven as every task.
     #[command(after_help = "Examples: mesh30k event delegate hello --key alice\n          \
@@ -199,6 +210,8 @@ impl Event {
                 let lasts = Duration::from_secs(minutes.saturating_mul(60));
                 json(&events::open_session(&session.wallet(&key)?, holder, lasts))
             }
+            Self::Council(council) => council.run(session),
+            Self::Verify { file } => council::verify(session, &file),
             Self::List => list::run(session),
             Self::Show { id } => {
                 let report = events::show(&session.client()?, id)?;
@@ -244,6 +257,7 @@ impl EventOptions {
 }
 
 fn start(session: &Session, options: &EventOptions, order: EventOrder) -> Result<()> {
+    let order = council::with_time_for_programs(&session.client()?, order);
     let wallet = session.wallet(&options.key)?;
     let (started, report) = events::run(&wallet, &order, SUMMARY_TIMEOUT)?;
     if !session.wants_json() {

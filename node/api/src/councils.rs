@@ -6,7 +6,7 @@ use mesh30k_core::time::MeshTimeUs;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// `POST /v1/councils/plan`, and `POST /v1/councils/own`, which seats only the node's own agents and takes no key.
+/// `POST /v1/councils/plan`, and `POST /v1/councils/own`, which seats only the node's own agents and takes a token for a key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CouncilRequest {

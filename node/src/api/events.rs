@@ -46,12 +46,15 @@ pub(super) async fn start(
     Params(params): Params<StartParams>,
     Body(body): Body<HexBody>,
 ) -> Result<(StatusCode, Json<EventAccepted>), ApiError> {
-    let bytes = unhex("hex", &body.hex)?;
-    let event: SignedEvent = decode(&bytes, EVENT_BYTES_MAX)
-        .map_err(|error| ApiError::bad_request(format!("`hex` is no signed event: {}", sentence(&error))))?;
+    let event = signed_event(&body)?;
     let admission = if params.anyway { Admission::Anyway } else { Admission::InTime };
     let id = state.member()?.arrival.start(event, admission).await.map_err(|error| problem(&error))?;
     Ok((StatusCode::ACCEPTED, Json(EventAccepted { id })))
+}
+
+pub(super) fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {
+    decode(&unhex("hex", &body.hex)?, EVENT_BYTES_MAX)
+        .map_err(|error| ApiError::bad_request(format!("`hex` is no signed event: {}", sentence(&error))))
 }
 
 /// `?limit=`
@@ -114,9 +117,9 @@ fn missing(id: EventId) -> ApiError {
     ApiError::not_found(format!("event {id} was not started at this node, or long ago"))
 }
 
-fn problem(error: &EventError) -> ApiError {
+pub(super) fn problem(error: &EventError) -> ApiError {
     match error {
-        EventError::EmptySet => ApiError::nobody(sentence(error)),
+        EventError::EmptySet | EventError::NoProgram => ApiError::nobody(sentence(error)),
         EventError::Word { .. }
         | EventError::UnknownAgents { .. }
         | EventError::Event(InvalidEvent::AgentsOutOfOrder(_))
@@ -130,6 +133,8 @@ fn problem(error: &EventError) -> ApiError {
             ApiError::unavailable(sentence(error))
         }
         EventError::State(_) => ApiError::internal(error),
-        EventError::Event(_) | EventError::TooFarAhead { .. } => ApiError::refused(sentence(error)),
+        EventError::Event(_) | EventError::Motion(_) | EventError::TooFarAhead { .. } => {
+            ApiError::refused(sentence(error))
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The local HTTP API: JSON on a loopback address, RFC 9457 problem details for whatever goes wrong.
 
 mod carbon;
+mod councils;
 mod events;
 mod extract;
 mod gov;

@@ -90,6 +90,7 @@ fn routes() -> Router<ApiState> {
         .route("/v1/contributions/{evidence}", get(standing::contribution))
         .route("/v1/quotas", get(market::quota_offers))
         .route("/v1/quotas/{account}", get(market::quota))
+        .merge(super::councils::routes())
         .route("/v1/events/plan", post(events::plan))
         .route("/v1/events", get(events::list).post(events::start))
         .route("/v1/events/{id}", get(events::report))

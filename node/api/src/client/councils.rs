@@ -40,7 +40,7 @@ pub fn convene(
     Ok(wallet.client().post("/v1/councils", &HexBody { hex: hex::encode(encode(&signed)) })?)
 }
 
-/// Convenes the node's own attached agents, which takes no key. Returns at once.
+/// Convenes the node's own attached agents, which takes no key but a client with the owner's token or one that may spend. Returns at once.
 ///
 /// # Errors
 /// As [`convene`].

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use mesh30k_core::council::{Absence, Barrier, BarrierAction, Candidate, Motion, SeatId, ToConvener, ToHost};
-use mesh30k_core::event::{Event, HostMessage, SignedEvent, Strategy, Verb};
+use mesh30k_core::event::{Event, HostMessage, SignedEvent};
 use mesh30k_core::hosted::{HostedAgent, ProgramState};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, Scope};
 use tokio::sync::watch;
@@ -109,7 +109,7 @@ impl Host {
             self.act_for_seats(context, actions);
         }
         let HostMessage::Stage(SignedEvent { event, .. }) = message else { return };
-        if event.strategy != Strategy::Hold || !matches!(event.kind, Verb::Act | Verb::Record) {
+        if !event.reaches_programs() {
             return;
         }
         let is_meant = |a: &HostedAgent| {

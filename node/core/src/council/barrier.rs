@@ -99,8 +99,8 @@ impl Barrier {
         self.histories.get(&agent).unwrap_or(&History::default()).needs_us(else_us)
     }
 
-    /// Seats an agent; true when its program is to be asked, false when it was before. Only an event that `is_own` to this host
-    /// costs no budget.
+    /// Seats an agent; true when its program is to be asked, false when it was before. An event that `is_own` to this host
+    /// has a larger budget.
     ///
     /// # Errors
     /// Why it takes no part.
@@ -119,7 +119,7 @@ impl Barrier {
         if self.seats.len() >= MAX_SEATS || !(1..=MAX_LEAD_US).contains(&event.target.since_us(now)) {
             return Err(Absence::Busy);
         }
-        if !is_own && !self.histories.entry(agent).or_default().spend(now) {
+        if !self.histories.entry(agent).or_default().spend(now, is_own) {
             return Err(Absence::OverBudget);
         }
         let (name, digest) = (name.to_owned(), event_digest(event));

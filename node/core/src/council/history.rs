@@ -1,11 +1,13 @@
-//! What one attached agent did in events: how long it took, and how often others asked it.
+//! What one attached agent did in events: how long it took, and how often it was asked.
 
 use std::collections::VecDeque;
 
 use crate::time::MeshTimeUs;
 
-/// Events pay nothing, so a program works for at most so many of others in any hour.
-pub const EVENTS_PER_HOUR: usize = 60;
+/// Events pay nothing, so a program that was in so many within an hour is in no more of others;
+const EVENTS_PER_HOUR: usize = 60;
+/// and after so many in none of its own node, where a client may be caught in a loop.
+const OWN_EVENTS_PER_HOUR: usize = 600;
 const HOUR_US: i64 = 3_600_000_000;
 /// Durations that foretell the next.
 const DURATIONS: usize = 8;
@@ -31,9 +33,9 @@ impl History {
     }
 
     /// Takes one event from the budget; false when there is none left.
-    pub(super) fn spend(&mut self, now: MeshTimeUs) -> bool {
+    pub(super) fn spend(&mut self, now: MeshTimeUs, is_own: bool) -> bool {
         self.asked.retain(|at| now.since_us(*at) < HOUR_US);
-        let has_budget = self.asked.len() < EVENTS_PER_HOUR;
+        let has_budget = self.asked.len() < if is_own { OWN_EVENTS_PER_HOUR } else { EVENTS_PER_HOUR };
         if has_budget {
             self.asked.push_back(now);
         }

@@ -15,7 +15,6 @@ mod transcript;
 
 pub use barrier::{Barrier, BarrierAction, ReadyError, SeatId};
 pub use convener::{Council, Member, MemberState};
-pub use history::EVENTS_PER_HOUR;
 pub use message::{Absence, Candidate, ToConvener, ToHost};
 pub use motion::{InvalidMotion, MAX_ANSWER_BYTES, MAX_MEMBERS, MAX_QUESTION_BYTES, Motion, foretold_lead_us};
 pub use transcript::{Commitment, Forgery, Reveal, Statement, Transcript};

@@ -152,7 +152,7 @@ fn others_have_a_program_work_once_an_event_and_within_a_budget() {
     let mut ask = |now: MeshTimeUs, nonce, is_own| {
         barrier.seat(now, &event(1, now.plus_us(T.0), nonce), (AgentId(0), "a"), Some(CONVENER), is_own)
     };
-    for nonce in (0..u8::MAX).take(EVENTS_PER_HOUR) {
+    for nonce in 0..60 {
         assert_eq!([ask(START, nonce, false), ask(START, nonce, false)], [Ok(true), Ok(false)]);
     }
     assert_eq!([ask(START, 200, false), ask(START, 200, true)], [Err(Absence::OverBudget), Ok(true)]);

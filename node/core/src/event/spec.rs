@@ -215,6 +215,12 @@ impl Event {
             && (self.agents.is_empty() || self.agents.binary_search(&agent).is_ok())
     }
 
+    /// Whether the attached agents in it hand it to their programs: a cascade or broadcast that is held, and names them.
+    #[must_use]
+    pub fn reaches_programs(&self) -> bool {
+        self.strategy == Strategy::Hold && matches!(self.kind, Verb::Act | Verb::Record) && !self.agents.is_empty()
+    }
+
     /// When nothing more is corrected.
     #[must_use]
     pub fn expires(&self) -> MeshTimeUs {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::types::{AgentId, NodeId};
+use mesh30k_ledger::types::{AgentId, Capabilities, NodeId};
 
 use super::super::id::EventId;
 use super::super::message::{HostMessage, PrepareEntry, RightOrder, SlotRight, SlotRights};
@@ -38,7 +38,9 @@ impl LeadMachine {
         let run = self.runs.get(&id)?;
         let dispatch = run.agents.get(&slot)?;
         let served = dispatch.primary.armed.is_some() || dispatch.is_over() || now >= run.target;
-        if served || self.frozen.contains(&slot) {
+        // Nobody else can do what a program was told by name to do.
+        let is_attached = self.members.get(&slot).is_some_and(|m| m.link.capabilities & Capabilities::ATTACHED.0 != 0);
+        if served || self.frozen.contains(&slot) || run.reaches_programs && is_attached {
             return None;
         }
         let (agent, host) = self.choose_standby(now, run, slot)?;

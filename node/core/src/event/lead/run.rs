@@ -122,6 +122,7 @@ pub(super) struct EventRun {
     /// T by this lead's own clock.
     pub(super) target: MeshTimeUs,
     pub(super) effects: bool,
+    pub(super) reaches_programs: bool,
     pub(super) weight_milli: u32,
     priority: u8,
     pub(super) deadline: MeshTimeUs,
@@ -145,6 +146,7 @@ impl EventRun {
         Self {
             target,
             effects: event.effects,
+            reaches_programs: event.reaches_programs(),
             weight_milli: event.weight_milli,
             priority: event.priority,
             deadline: prepare.deadline,

@@ -1,0 +1,79 @@
+//! Convening councils of attached agents, and checking what came of them.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use mesh30k_api::councils::{CouncilPlan, CouncilReport, CouncilRequest};
+use mesh30k_api::transactions::HexBody;
+use mesh30k_core::council::{Council, Motion, Transcript};
+use mesh30k_core::event::EventId;
+
+use super::bearer::{Owner, Spending};
+use super::events::{problem, signed_event};
+use super::extract::{Body, Params, Segment, Wait};
+use super::problem::{ApiError, sentence};
+use super::state::ApiState;
+
+type Convened = Result<(StatusCode, Json<CouncilReport>), ApiError>;
+
+pub(super) fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/councils", post(convene))
+        .route("/v1/councils/own", post(convene_own))
+        .route("/v1/councils/plan", post(plan))
+        .route("/v1/councils/verify", post(verify))
+        .route("/v1/councils/{id}", get(report))
+}
+
+async fn plan(
+    State(state): State<ApiState>,
+    Body(request): Body<CouncilRequest>,
+) -> Result<Json<CouncilPlan>, ApiError> {
+    Ok(Json(state.member()?.arrival.plan_council(&request).await.map_err(|error| problem(&error))?))
+}
+
+async fn convene(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Convened {
+    let report = state.member()?.arrival.convene(signed_event(&body)?).await;
+    Ok((StatusCode::ACCEPTED, Json(report.map_err(|error| problem(&error))?)))
+}
+
+/// For the owner, and for whom the owner lets spend.
+async fn convene_own(
+    State(state): State<ApiState>,
+    owner: Result<Owner, ApiError>,
+    spending: Result<Spending, ApiError>,
+    Body(request): Body<CouncilRequest>,
+) -> Convened {
+    if owner.is_err() {
+        spending?;
+    }
+    let report = state.member()?.arrival.convene_own(&request).await;
+    Ok((StatusCode::ACCEPTED, Json(report.map_err(|error| problem(&error))?)))
+}
+
+async fn report(
+    State(state): State<ApiState>,
+    Segment(id): Segment<EventId>,
+    Params(wait): Params<Wait>,
+) -> Result<Json<CouncilReport>, ApiError> {
+    let report = state.member()?.arrival.wait_council(id, wait.duration()).await;
+    report
+        .map(Json)
+        .ok_or_else(|| ApiError::not_found(format!("council {id} was not convened at this node, or long ago")))
+}
+
+async fn verify(
+    State(state): State<ApiState>,
+    Body(transcript): Body<Transcript>,
+) -> Result<Json<CouncilReport>, ApiError> {
+    Motion::of(&transcript.event).map_err(|error| ApiError::refused(sentence(&error)))?;
+    if transcript.reveals.is_empty() {
+        return Err(ApiError::refused("the transcript has no answer, so nothing in it is signed"));
+    }
+    let roster = state.ledger().roster();
+    let host_of = |agent| roster.agents.get(&agent).map(|record| record.node);
+    let host_key = |agent| Some(roster.nodes.get(&host_of(agent)?)?.record.host_key);
+    transcript.verify(&state.ledger().context(), host_key).map_err(|forgery| ApiError::refused(sentence(&forgery)))?;
+    Ok(Json(CouncilReport::from(&Council::recorded(transcript, host_of))))
+}
