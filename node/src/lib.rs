@@ -4,6 +4,7 @@
 mod agents;
 pub mod api;
 pub mod archive;
+pub mod attached;
 pub mod disk;
 pub mod duties;
 mod gossip;

@@ -27,15 +27,17 @@ use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::{DiskHandle, DiskState, DiskWatch};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::{end_process, spawn_restarted};
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{ApiParts, ApiState, LiveDesk, Member, Starting, compose_live};
+use crate::attached::{Attached, FileError, Seating, TokenError, Tokens};
 use crate::disk::{self, DiskTask};
 use crate::duties::{self, DutyParts};
 use crate::join::{HostProfile, Joined, Registrar};
-use crate::mesh::{AgentReports, MeshParts, MeshService};
+use crate::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
 use crate::probe::network_name;
 use crate::tasks::{self, TaskParts};
 use crate::{agents, gossip, reachability};
@@ -75,6 +77,10 @@ pub enum NodeError {
     /// The keys.
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Attached(#[from] FileError),
+    #[error(transparent)]
+    Tokens(#[from] TokenError),
     /// The embedded delay series.
     #[error("the replayed delay series in this binary are damaged")]
     Replay(#[from] ReplayError),
@@ -180,10 +186,10 @@ impl Node {
         start_api(listener, state.clone(), &stop);
         progress(&format!("API at http://{api}, and there a page for a browser"));
         let profile = HostProfile { store_id, findings, region, agents: agents::kinds(&config.agents) };
-        let me = register(profile, &foundation, &identity, &stop, &progress, &state).await;
+        let me = register(profile.clone(), &foundation, &identity, &stop, &progress, &state).await;
         let groups = foundation.groups(me)?;
         let parts = MemberParts { config, me, identity, groups: &groups, harness, metrics, grid, stop: &stop };
-        let (service, started) = start_member(&foundation, parts)?;
+        let (service, started) = start_member(&foundation, &data, profile, parts)?;
         let arrival = started.arrival.clone();
         // Both are set here and nowhere else.
         let _ = (mesh.set(service), member.set(started));
@@ -322,10 +328,18 @@ struct MemberParts<'a> {
 }
 
 /// Starts what a registered node adds: arrival, sectors, tasks.
-fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(MeshService, Member), NodeError> {
+fn start_member(
+    foundation: &Foundation,
+    data: &DataDir,
+    profile: HostProfile,
+    parts: MemberParts<'_>,
+) -> Result<(MeshService, Member), NodeError> {
     let MemberParts { config, me, identity, groups, harness, metrics, grid, stop } = parts;
     let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
-    let reports = Arc::new(MeasuredReports::default());
+    let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
+    let seating = Seating::open(&data.attached(), me, ledger.clone(), registrar)?;
+    let (attached, tokens) = (seating.attached().clone(), Tokens::open(&data.attached())?);
+    let reports = Arc::new(MeasuredReports::new(&attached, roster));
     let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
     let service = MeshService::start(MeshParts {
         me,
@@ -338,8 +352,7 @@ fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(Mesh
         metrics: metrics.clone(),
     })?;
     let mesh = service.handle().clone();
-    let (mesh_clock, rules_of) = (mesh.clock().clone(), ledger.clone());
-    let signs = host_key.clone();
+    let (rules_of, signs) = (ledger.clone(), host_key.clone());
     let arrival = arrival::start(ArrivalParts {
         me,
         context: ledger.context(),
@@ -347,10 +360,7 @@ fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(Mesh
         roster: roster.clone(),
         view: Arc::new(mesh.clone()),
         link: Box::new(P2pLink::new(control.clone(), roster.clone())),
-        clock: ArrivalClock::new(move |wall_us| {
-            let reading = mesh_clock.reading();
-            arrival::Now { wall_us, mesh: reading.mesh_time(wall_us), corrected_us: reading.corrected_us }
-        }),
+        clock: arrival_clock(&mesh),
         rules: Arc::new(move || rules_of.read(Rules::read)),
         environment: agents::environment(&config.agents)?,
         harness,
@@ -358,15 +368,7 @@ fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(Mesh
     })?;
     reports.set(arrival.clone());
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
-    let inbox = control.accept(lanes::EVENT)?;
-    spawn_restarted(
-        "events",
-        (arrival.clone(), inbox, roster.clone(), stop.clone()),
-        |(arrival, inbox, roster, stop)| Box::pin(arrival::serve(arrival, inbox, roster, stop)),
-    );
-    spawn_restarted("event-rules", (arrival.clone(), ledger.finals(), stop.clone()), |(arrival, finals, stop)| {
-        Box::pin(arrival::follow_rules(arrival, finals, stop))
-    });
+    serve_events(foundation, &arrival, stop)?;
     let duties = duties::start(DutyParts {
         me,
         identity: Arc::clone(&identity),
@@ -382,28 +384,61 @@ fn start_member(foundation: &Foundation, parts: MemberParts<'_>) -> Result<(Mesh
         mesh: mesh.clone(),
         identity,
         host_key,
+        attached: attached.clone(),
         settings: config.tasks.clone(),
         grid,
         metrics,
         shutdown: stop.clone(),
     })?;
-    Ok((service, Member { mesh, arrival, tasks, duties }))
+    Ok((service, Member { mesh, arrival, tasks, attached, seating, tokens, duties }))
+}
+
+fn arrival_clock(mesh: &MeshHandle) -> ArrivalClock {
+    let mesh_clock = mesh.clock().clone();
+    ArrivalClock::new(move |wall_us| {
+        let reading = mesh_clock.reading();
+        arrival::Now { wall_us, mesh: reading.mesh_time(wall_us), corrected_us: reading.corrected_us }
+    })
+}
+
+/// Brings messages of other nodes, and rules of the ledger, to the arrival thread.
+fn serve_events(foundation: &Foundation, arrival: &ArrivalHandle, stop: &CancellationToken) -> Result<(), AcceptError> {
+    let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
+    let inbox = control.accept(lanes::EVENT)?;
+    spawn_restarted(
+        "events",
+        (arrival.clone(), inbox, roster.clone(), stop.clone()),
+        |(arrival, inbox, roster, stop)| Box::pin(arrival::serve(arrival, inbox, roster, stop)),
+    );
+    spawn_restarted("event-rules", (arrival.clone(), ledger.finals(), stop.clone()), |(arrival, finals, stop)| {
+        Box::pin(arrival::follow_rules(arrival, finals, stop))
+    });
+    Ok(())
 }
 
 /// The reports of agents, once the arrival thread runs that measures them.
-#[derive(Default)]
-struct MeasuredReports(OnceLock<ArrivalHandle>);
+struct MeasuredReports {
+    arrival: OnceLock<ArrivalHandle>,
+    attached: Attached,
+    roster: SharedRoster,
+}
 
 impl MeasuredReports {
+    fn new(attached: &Attached, roster: &SharedRoster) -> Self {
+        Self { arrival: OnceLock::new(), attached: attached.clone(), roster: roster.clone() }
+    }
+
     fn set(&self, arrival: ArrivalHandle) {
         // Set once, right after the thread was started.
-        let _ = self.0.set(arrival);
+        let _ = self.arrival.set(arrival);
     }
 }
 
 impl AgentReports for MeasuredReports {
     fn reports(&self) -> Vec<AgentReport> {
-        self.0.get().map(AgentReports::reports).unwrap_or_default()
+        let mut reports = self.arrival.get().map(AgentReports::reports).unwrap_or_default();
+        self.attached.describe(&self.roster.load(), &mut reports);
+        reports
     }
 }
 

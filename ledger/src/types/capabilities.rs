@@ -36,8 +36,12 @@ impl Capabilities {
     pub const RELAY: Self = Self(1 << 5);
     /// A person who reviews.
     pub const REVIEW: Self = Self(1 << 6);
+    /// Runs a program of its owner's.
+    pub const RUN: Self = Self(1 << 7);
+    /// Lives outside its node: a program, a model or a person that was attached to it.
+    pub const ATTACHED: Self = Self(1 << 8);
 
-    const NAMES: [(Self, &'static str); 7] = [
+    const NAMES: [(Self, &'static str); 9] = [
         (Self::SENSE, "sense"),
         (Self::ACTUATE, "actuate"),
         (Self::COMPUTE, "compute"),
@@ -45,6 +49,8 @@ impl Capabilities {
         (Self::STORE, "store"),
         (Self::RELAY, "relay"),
         (Self::REVIEW, "review"),
+        (Self::RUN, "run"),
+        (Self::ATTACHED, "attached"),
     ];
 
     /// Both together.
@@ -65,7 +71,7 @@ impl Capabilities {
     }
 
     /// Every one that has a name.
-    pub const ALL: Self = Self((1 << 7) - 1);
+    pub const ALL: Self = Self((1 << 9) - 1);
 
     /// Whether each of them has a name.
     pub(crate) const fn is_known(self) -> bool {

@@ -158,7 +158,7 @@ fn an_agent_is_paid_only_for_what_it_can_do() {
     let receipt = foreign.sign(&world.context, &key(1), &key(77));
     let refused = world.one(&alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt }));
     assert!(matches!(refused.rejection(), Some(Rejection::NotCapable { .. })));
-    for capability in [0, 3, 1 << 7, u64::MAX] {
+    for capability in [0, 3, 1 << 9, u64::MAX] {
         let op = EscrowOpen {
             task: Hash::of(b"task"),
             module: Hash::of(b"module"),

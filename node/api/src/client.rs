@@ -16,6 +16,7 @@ use ureq::config::ConfigBuilder;
 use ureq::typestate::AgentScope;
 
 use crate::problem::Problem;
+use crate::tokens::{OWNER_TOKEN_FILE, OwnerAnswer};
 
 /// Longest wait for an answer that the caller did not bound itself.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,6 +59,7 @@ type Answer = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 pub struct ApiClient {
     base: String,
     agent: ureq::Agent,
+    token: Option<String>,
 }
 
 impl ApiClient {
@@ -73,7 +75,31 @@ impl ApiClient {
         let base = base.trim_end_matches('/');
         let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
         let config = direct_if_local(&base, ureq::Agent::config_builder()).timeout_global(Some(timeout));
-        Self { agent: config.http_status_as_error(false).build().into(), base }
+        Self { agent: config.http_status_as_error(false).build().into(), base, token: None }
+    }
+
+    /// The same client, showing this token with every request.
+    #[must_use]
+    pub fn with_token(self, token: &str) -> Self {
+        Self { token: Some(token.to_owned()), ..self }
+    }
+
+    /// The same client with the token of the node's owner, read from the node's folder.
+    ///
+    /// # Errors
+    /// When the node can't be asked, or its folder can't be read from here.
+    pub fn as_owner(&self) -> Result<Self, ClientError> {
+        let path = self.get::<OwnerAnswer>("/v1/owner")?.folder.join(OWNER_TOKEN_FILE);
+        let token = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<String>(&bytes)?));
+        let token = token.map_err(|error| {
+            let detail = format!(
+                "{} can't be read ({error}); do this on the node's machine, as the user it runs as",
+                path.display()
+            );
+            let (kind, title) = ("unauthorized".to_owned(), "Not without a token".to_owned());
+            ClientError::Refused(Problem { kind, title, status: 401, detail })
+        })?;
+        Ok(self.clone().with_token(&token))
     }
 
     /// The address this client asks.
@@ -87,7 +113,7 @@ impl ApiClient {
     /// # Errors
     /// [`ClientError`], with the node's own sentence where it refused.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        let answer = self.agent.get(format!("{}{path}", self.base)).call();
+        let answer = self.authorized(self.agent.get(format!("{}{path}", self.base))).call();
         self.read(path, answer)
     }
 
@@ -96,7 +122,7 @@ impl ApiClient {
     /// # Errors
     /// [`ClientError`], with the node's own sentence where it refused.
     pub fn post<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, ClientError> {
-        let answer = self.agent.post(format!("{}{path}", self.base)).send_json(body);
+        let answer = self.authorized(self.agent.post(format!("{}{path}", self.base))).send_json(body);
         self.read(path, answer)
     }
 
@@ -107,6 +133,13 @@ impl ApiClient {
     pub fn text(&self, path: &str) -> Result<String, ClientError> {
         let bytes = self.bytes(path, self.agent.get(format!("{}{path}", self.base)).call())?;
         String::from_utf8(bytes).map_err(|error| self.unexpected(path, &error.to_string()))
+    }
+
+    fn authorized<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
+        match &self.token {
+            Some(token) => request.header("authorization", format!("Bearer {token}")),
+            None => request,
+        }
     }
 
     fn read<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, ClientError> {

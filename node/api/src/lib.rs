@@ -6,6 +6,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod accounts;
+pub mod agents;
 pub mod auctions;
 pub mod blocks;
 pub mod carbon;
@@ -32,5 +33,7 @@ pub mod schedules;
 pub mod stakes;
 pub mod status;
 pub mod tasks;
+pub mod tokens;
 pub mod transactions;
 pub mod validators;
+pub mod work;

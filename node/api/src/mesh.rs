@@ -1,5 +1,6 @@
 //! `/v1/mesh`: sectors, clusters and agents, and what the impedance registry knows of them.
 
+use mesh30k_core::attached::AgentName;
 use mesh30k_core::registry::{EnergySource, Extreme};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
 use serde::{Deserialize, Serialize};
@@ -97,6 +98,8 @@ pub struct AgentRow {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FoundRow {
     pub agent: AgentId,
+    /// What its owner calls it, if it is attached.
+    pub name: Option<AgentName>,
     pub class: AgentClass,
     pub host: NodeId,
     /// Where it is placed.

@@ -1,5 +1,6 @@
 //! `/v1/tasks`: having work done.
 
+use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
@@ -17,11 +18,24 @@ pub struct DispatchRequest {
     /// A module shipped with the node.
     #[serde(default)]
     pub module_name: String,
+    /// In the place of a module: work for an attached agent.
+    pub skill: Option<SkillOrder>,
     /// Input bytes in hexadecimal; module and input travel together in at most 1 MiB.
     pub input_hex: String,
     /// The agent that is asked first.
     #[serde(default)]
     pub agent: Option<AgentId>,
+}
+
+/// Which attached agents may do a part.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SkillOrder {
+    pub skill: Skill,
+    /// Only those called so.
+    pub name: Option<AgentName>,
+    /// Hashes of the inputs of all parts, which show that the escrow pays for this one.
+    pub inputs: Vec<Hash>,
 }
 
 /// Answer to `POST /v1/tasks/dispatch`.
@@ -43,6 +57,8 @@ pub struct DispatchAnswer {
     pub carbon_ug: u64,
     /// Time it ran, in microseconds.
     pub wall_us: u64,
+    /// Tokens that are charged, of a language model.
+    pub usage: Option<Usage>,
 }
 
 /// `GET /v1/tasks/{escrow}`.

@@ -241,7 +241,7 @@ fn capability_bits(names: &[String]) -> Result<u64, EventError> {
         Capabilities::named(name).ok_or_else(|| EventError::Word {
             field: "capability",
             found: name.chars().take(40).collect(),
-            expected: "sense, actuate, compute, infer, store, relay or review",
+            expected: "sense, actuate, compute, infer, store, relay, review, run or attached",
         })
     };
     let none = Capabilities(0);

@@ -166,6 +166,12 @@ impl DataDir {
         self.path.join("signlog")
     }
 
+    /// Folder of attached agents and tokens.
+    #[must_use]
+    pub fn attached(&self) -> PathBuf {
+        self.path().join("attached")
+    }
+
     /// Folder of task workspaces.
     #[must_use]
     pub fn tasks(&self) -> PathBuf {

@@ -11,6 +11,7 @@
 )]
 #![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
 
+pub mod attached;
 pub mod clock;
 pub mod delay;
 pub mod event;

@@ -3,6 +3,7 @@
 //! The lowest predicted finish wins, weighted by price and carbon as the requester asked. The inputs are those of the
 //! registry, so that two nodes with the same view choose alike.
 
+use crate::attached::AgentName;
 use crate::freeze::ActiveFreezes;
 use crate::registry::{Capabilities, EnergySource, Impedance, Order, Query, Record, RegistryView};
 use crate::time::MeshTimeUs;
@@ -20,6 +21,8 @@ pub struct PlacementRequest {
     pub capabilities: Capabilities,
     /// Agents must be of this class; of any but F (people), if none is named.
     pub class: Option<AgentClass>,
+    /// Agents must be called so.
+    pub name: Option<AgentName>,
     /// So many parts, on as many agents while there are enough.
     pub parts: usize,
     /// Nobody dearer than this.
@@ -110,7 +113,7 @@ impl Bid<'_> {
         impedance.z_us().saturating_add(before)
     }
 
-    /// Finish time, raised by the weighted excess of price and carbon over the cheapest and the greenest bid.
+    /// Finish time for each success, raised by the weighted excess of price and carbon over the cheapest and the greenest bid.
     fn cost(&self, request: &PlacementRequest, cheapest_uftns: u64, greenest_g_per_kwh: u32) -> u128 {
         let price = excess_ppm(self.record.price_uftns, cheapest_uftns);
         let carbon = excess_ppm(u64::from(self.carbon_g_per_kwh), u64::from(greenest_g_per_kwh));
@@ -118,7 +121,8 @@ impl Bid<'_> {
             .saturating_mul(u128::from(request.price_weight_ppm))
             .saturating_add(carbon.saturating_mul(u128::from(request.carbon_weight_ppm)))
             / PPM;
-        u128::from(self.finish_us().max(1)).saturating_mul(PPM.saturating_add(weighted))
+        let cost = u128::from(self.finish_us().max(1)).saturating_mul(PPM.saturating_add(weighted));
+        cost.saturating_mul(PPM).checked_div(u128::from(self.record.reliability_ppm)).unwrap_or(u128::MAX)
     }
 }
 
@@ -171,7 +175,9 @@ fn able(view: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec
         ..Query::default()
     };
     view.find_where(&query, now, |record| {
-        !request.exclude.contains(&record.agent) && (request.class.is_some() || record.class != AgentClass::F)
+        !request.exclude.contains(&record.agent)
+            && (request.name.is_none() || request.name == record.name)
+            && (request.class.is_some() || record.class != AgentClass::F)
     })
 }
 

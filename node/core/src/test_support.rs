@@ -38,6 +38,7 @@ pub(crate) fn report(agent: u64, z_us: u64) -> AgentReport {
         context: Hash([0; 32]),
         energy: EnergySource::Grid,
         price_uftns: 100,
+        name: None,
     }
 }
 

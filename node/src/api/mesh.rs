@@ -137,7 +137,7 @@ fn query(params: FindParams) -> Result<Query, ApiError> {
     let mut capabilities = Capabilities(0);
     for name in params.capability.split(',').filter(|name| !name.is_empty()) {
         let known = Capabilities::named(name);
-        let words = "sense, actuate, compute, infer, store, relay or review";
+        let words = "sense, actuate, compute, infer, store, relay, review, run or attached";
         capabilities = capabilities.union(known.ok_or_else(|| unknown("capability", name, words))?);
     }
     let order = match params.order.as_deref() {

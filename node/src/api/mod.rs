@@ -1,5 +1,7 @@
 //! The local HTTP API: JSON on a loopback address, RFC 9457 problem details for whatever goes wrong.
 
+mod agents;
+mod bearer;
 mod carbon;
 mod events;
 mod extract;
@@ -21,8 +23,10 @@ mod starting;
 mod state;
 mod status;
 mod tasks;
+mod tokens;
 mod trade;
 mod words;
+mod work;
 
 pub use live::{LiveDesk, compose_live};
 pub use server::{ServeError, serve};

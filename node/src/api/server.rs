@@ -14,7 +14,8 @@ use super::guard::{Guard, guard};
 use super::problem::ApiError;
 use super::state::ApiState;
 use super::{
-    carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, stakes, standing, status, tasks, trade,
+    agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, stakes, standing, status, tasks,
+    tokens, trade, work,
 };
 
 /// Largest body of a request: a task's module and input in hexadecimal, with room to spare.
@@ -38,6 +39,9 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
 
 fn routes() -> Router<ApiState> {
     page::routes()
+        .merge(agents::routes())
+        .merge(tokens::routes())
+        .merge(work::routes())
         .route("/healthz", get(status::health))
         .route("/readyz", get(status::ready))
         .route("/metrics", get(status::metrics))

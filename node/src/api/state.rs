@@ -15,6 +15,7 @@ use super::problem::ApiError;
 
 use mesh30k_grid::GridHandle;
 
+use crate::attached::{Attached, Seating, Tokens};
 use crate::duties::DutyHandle;
 use crate::mesh::MeshHandle;
 use crate::reachability::{Finding, Findings};
@@ -28,6 +29,9 @@ pub struct Member {
     pub mesh: MeshHandle,
     pub arrival: ArrivalHandle,
     pub tasks: TaskHandle,
+    pub attached: Attached,
+    pub seating: Seating,
+    pub tokens: Tokens,
     /// What it does for the ledger by itself.
     pub duties: DutyHandle,
 }

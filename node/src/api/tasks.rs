@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::reserve::ReserveAnswer;
-use mesh30k_api::tasks::{DispatchAnswer, DispatchRequest, ReceiptRow, TaskRow};
+use mesh30k_api::tasks::{DispatchAnswer, DispatchRequest, ReceiptRow, SkillOrder, TaskRow};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{EnergyMethod, EscrowStatus};
 use mesh30k_ledger::query::needed_reserve;
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::extract::{Body, Params, Segment, unhex};
 use super::problem::{ApiError, sentence};
 use super::state::ApiState;
-use crate::tasks::{Dispatch, DispatchError, Dispatched, TaskModule};
+use crate::tasks::{Dispatch, DispatchError, Dispatched, SkillCall, TaskModule};
 
 /// Places one part on an agent, has it done, and answers with receipt and output. The same part gets the same receipt again.
 pub(super) async fn dispatch(
@@ -26,10 +26,13 @@ pub(super) async fn dispatch(
 
 /// Takes the whole request, so that its text, twice the size of the bytes, is gone while the work is done.
 fn order(request: DispatchRequest) -> Result<Dispatch, ApiError> {
-    let module = match (request.module_name.is_empty(), request.module_hex.is_empty()) {
-        (false, true) => TaskModule::Builtin(request.module_name),
-        (true, false) => TaskModule::Bytes(unhex("module_hex", &request.module_hex)?),
-        _ => return Err(ApiError::bad_request("give either `module_name` or `module_hex`")),
+    let module = match (request.module_name.is_empty(), request.module_hex.is_empty(), request.skill) {
+        (false, true, None) => TaskModule::Builtin(request.module_name),
+        (true, false, None) => TaskModule::Bytes(unhex("module_hex", &request.module_hex)?),
+        (true, true, Some(SkillOrder { skill, name, inputs })) => {
+            TaskModule::Skill(SkillCall { skill, name, inputs, price_uftns: 0 })
+        }
+        _ => return Err(ApiError::bad_request("give either `module_name` or `module_hex` or `skill`")),
     };
     let input = unhex("input_hex", &request.input_hex)?;
     Ok(Dispatch { escrow: request.escrow, part: request.part, module, input, agent: request.agent })
@@ -76,6 +79,7 @@ fn answer(done: &Dispatched) -> DispatchAnswer {
         energy_method: energy_method(report.energy_method).to_owned(),
         carbon_ug: report.carbon_ug,
         wall_us: report.wall_us,
+        usage: done.usage,
     }
 }
 
@@ -97,7 +101,9 @@ fn problem(error: &DispatchError) -> ApiError {
         | DispatchError::Released(_)
         | DispatchError::OtherModule { .. } => ApiError::conflict(sentence(error)),
         DispatchError::Refused(_) => ApiError::refused(sentence(error)),
-        DispatchError::Nobody(_) | DispatchError::Exhausted { .. } => ApiError::unavailable(sentence(error)),
+        DispatchError::Nobody(_) | DispatchError::NobodyAttached { .. } | DispatchError::Exhausted { .. } => {
+            ApiError::unavailable(sentence(error))
+        }
         DispatchError::State(_) => ApiError::internal(error),
     }
 }

@@ -14,15 +14,17 @@ pub(super) struct AgentBatch {
 }
 
 impl AgentBatch {
-    /// The next agents to register after so many: one batch at most.
+    /// The next agents to register after so many: one batch at most. Attached agents have taken keys in between.
     pub(super) fn after(
         &mut self,
         registered: usize,
+        attached: usize,
         identity: &NodeIdentity,
         kinds: &[(AgentClass, Capabilities)],
     ) -> Vec<AgentRegistration> {
-        if self.registered != registered || self.agents.is_empty() {
-            let rest = kinds.iter().enumerate().skip(registered).take(MAX_AGENTS_PER_BATCH);
+        let hosted = registered.saturating_add(attached);
+        if self.registered != hosted || self.agents.is_empty() {
+            let rest = (hosted..).zip(kinds.iter().skip(registered)).take(MAX_AGENTS_PER_BATCH);
             let keys = identity.host_keys().newest();
             let registration =
                 |(index, &(class, capabilities)): (usize, &(AgentClass, Capabilities))| AgentRegistration {
@@ -30,7 +32,7 @@ impl AgentBatch {
                     class,
                     capabilities,
                 };
-            (self.registered, self.agents) = (registered, rest.map(registration).collect());
+            (self.registered, self.agents) = (hosted, rest.map(registration).collect());
         }
         self.agents.clone()
     }
@@ -47,14 +49,16 @@ mod tests {
         let classes = vec![(AgentClass::A, Capabilities::RELAY); MAX_AGENTS_PER_BATCH + 3];
         let agent = |index| identity.host_keys().newest().agent(index).public();
         let mut batch = AgentBatch::default();
-        let first = batch.after(0, &identity, &classes);
+        let first = batch.after(0, 0, &identity, &classes);
         assert_eq!(first.len(), MAX_AGENTS_PER_BATCH);
         assert_eq!(first.first().map(|agent| agent.key), Some(agent(0)));
         let kept = batch.agents.as_ptr();
-        assert_eq!(batch.after(0, &identity, &classes), first);
+        assert_eq!(batch.after(0, 0, &identity, &classes), first);
         assert_eq!(batch.agents.as_ptr(), kept, "a second try makes no keys");
-        let rest = batch.after(MAX_AGENTS_PER_BATCH, &identity, &classes);
+        let rest = batch.after(MAX_AGENTS_PER_BATCH, 0, &identity, &classes);
         let number = u32::try_from(MAX_AGENTS_PER_BATCH).unwrap();
         assert_eq!((rest.len(), rest.first().map(|agent| agent.key)), (3, Some(agent(number))));
+        let rest = batch.after(MAX_AGENTS_PER_BATCH, 2, &identity, &classes);
+        assert_eq!((rest.len(), rest.first().map(|agent| agent.key)), (3, Some(agent(number + 2))));
     }
 }

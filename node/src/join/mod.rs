@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::features::topology::{MAX_ADDRESSES, NodeRegistration};
+use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
 use mesh30k_ledger::operation::{ChangeAddresses, Operation, RegisterHost};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -62,8 +62,11 @@ pub struct HostProfile {
 struct Registration {
     node: Option<NodeId>,
     addresses: Vec<String>,
+    /// Those of its profile.
     agents: usize,
-    /// Agents it may have now.
+    /// Those that were attached.
+    attached: usize,
+    /// Agents of its profile that it may have now.
     agents_max: usize,
     nonce: u64,
 }
@@ -137,6 +140,20 @@ impl Registrar {
         }
     }
 
+    /// Registers one agent beside those of the profile.
+    pub(crate) async fn add_agent(&mut self, class: AgentClass, capabilities: Capabilities) -> Result<(), String> {
+        let known = self.registration().map_err(|error| error.to_string())?;
+        let hosted = known.agents.saturating_add(known.attached);
+        if known.agents >= known.agents_max {
+            return Err(format!(
+                "this node has {hosted} agents, the most for one that has not served for {PROVEN_DAYS} days; detach one of the same skill"
+            ));
+        }
+        let key = self.identity.host_keys().newest().agent(u32::try_from(hosted).unwrap_or(u32::MAX)).public();
+        let agents = vec![AgentRegistration { key, class, capabilities }];
+        self.bring_in(known, Operation::RegisterHost(RegisterHost { node: None, agents })).await
+    }
+
     async fn look(&mut self) -> Result<(), String> {
         let (known, now) = (self.registration().map_err(|error| error.to_string())?, clock::monotonic());
         // A validator that nobody can dial is to be mended, not forgotten.
@@ -166,7 +183,7 @@ impl Registrar {
     }
 
     fn registration(&self) -> Result<Registration, StateError> {
-        let account = self.account();
+        let (account, roster) = (self.account(), self.ledger.roster());
         self.ledger.read(|state| {
             let node = query::node_of_account(state, &account)?;
             let record = node.map(|node| query::node(state, node)).transpose()?.flatten();
@@ -174,9 +191,19 @@ impl Registrar {
             let limit = query::parameter(state, Parameter::NewHostAgents)?;
             let is_free = limit == 0 || record.as_ref().is_some_and(|record| record.service.is_proven());
             let agents_max = if is_free { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
-            let agents = record.iter().flat_map(|record| &record.agents).map(|range| range.count as usize).sum();
+            let (mut agents, mut attached) = (0, 0);
+            for id in record.iter().flat_map(|record| &record.agents).flat_map(|range| range.iter()) {
+                // The roster is quicker, and may be a block behind.
+                let agent = roster.agents.get(&id).map_or_else(|| query::agent(state, id), |agent| Ok(Some(*agent)))?;
+                if agent.is_some_and(|agent| agent.capabilities.contains(Capabilities::ATTACHED)) {
+                    attached += 1;
+                } else {
+                    agents += 1;
+                }
+            }
+            let agents_max = agents_max.saturating_sub(attached);
             let addresses = record.filter(|it| it.service.is_reachable).map(|it| it.addresses).unwrap_or_default();
-            Ok(Registration { node, addresses, agents, agents_max, nonce })
+            Ok(Registration { node, addresses, agents, attached, agents_max, nonce })
         })
     }
 
@@ -197,7 +224,7 @@ impl Registrar {
             node.sign(&self.ledger.context(), &self.account(), &transport)
         });
         let kinds = self.profile.agents.get(..self.wanted(registration.agents_max)).unwrap_or_default();
-        let agents = self.batch.after(registration.agents, &self.identity, kinds);
+        let agents = self.batch.after(registration.agents, registration.attached, &self.identity, kinds);
         self.bring_in(registration, Operation::RegisterHost(RegisterHost { node, agents })).await
     }
 

@@ -50,6 +50,7 @@ impl MeshHandle {
 fn found_row(record: &Record) -> FoundRow {
     FoundRow {
         agent: record.agent,
+        name: record.name,
         class: record.class,
         host: record.host,
         cluster: record.cluster,

@@ -82,6 +82,7 @@ mod tests {
             context: Hash([0; 32]),
             energy: EnergySource::Grid,
             price_uftns: sequence,
+            name: None,
         };
         let sent = Hlc { wall: NOW, logical: 0 };
         let kind = if sequence == 1 { BatchKind::Full } else { BatchKind::Delta { base: sequence - 1 } };

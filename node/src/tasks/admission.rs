@@ -1,11 +1,12 @@
 //! Whether a host takes a part: decided from what it sees on its own ledger, and nothing else.
 
+use mesh30k_core::attached::task_name;
 use mesh30k_ledger::features::escrow::{Escrow, EscrowStatus};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 
 use super::refusal::TaskRefusal;
-use super::wire::TaskRequest;
+use super::wire::{SkillCall, TaskModule, TaskRequest};
 
 /// What a host knows when it is asked.
 #[derive(Clone, Debug)]
@@ -74,13 +75,26 @@ fn check(request: &TaskRequest, module: Hash, view: &HostView) -> Result<Admissi
     if module != escrow.module {
         return Err(TaskRefusal::OtherModule { found: module, expected: escrow.module });
     }
+    if let TaskModule::Skill(call) = &request.module
+        && !pays_for(escrow, request, call)
+    {
+        return Err(TaskRefusal::OtherWork(request.escrow));
+    }
     Ok(Admission::Run { task: escrow.task, agent })
+}
+
+/// Whether the escrow was opened for this very input, and holds the price.
+fn pays_for(escrow: &Escrow, request: &TaskRequest, call: &SkillCall) -> bool {
+    escrow.task == task_name(&escrow.module, &call.inputs)
+        && call.inputs.get(request.part as usize) == Some(&Hash::of(&request.input))
+        && escrow.capability == call.skill.capability()
+        && escrow.amount_per_part.0 >= call.price_uftns
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tasks::wire::TaskModule;
+    use mesh30k_core::attached::Skill;
     use mesh30k_ledger::features::pricing::ChargeTerms;
     use mesh30k_ledger::keys::PublicKey;
     use mesh30k_ledger::types::{AccountId, AgentClass, AgentId, Capabilities, ClusterId, SectorId, Uftns};
@@ -169,6 +183,20 @@ mod tests {
         }
         let late = HostView { now: TimeMs(2_000), ..view() };
         assert!(matches!(refusal(&request(0), MODULE, &late), TaskRefusal::EscrowClosed { .. }));
+    }
+
+    #[test]
+    fn nobody_has_an_attached_agent_work_on_the_escrow_of_another_input() {
+        let task = task_name(&MODULE, &[Hash::of(b"paid")]);
+        let view = HostView { escrow: Some(Escrow { task, capability: Capabilities::RUN, ..escrow() }), ..view() };
+        let runs = |input: &[u8], named: &[u8], skill, price_uftns| {
+            let module = TaskModule::Skill(SkillCall { skill, name: None, inputs: vec![Hash::of(named)], price_uftns });
+            let request = TaskRequest { module, input: input.to_vec(), ..request(0) };
+            matches!(admit(&request, MODULE, &view), Admission::Run { .. })
+        };
+        assert!(runs(b"paid", b"paid", Skill::Run, 10));
+        assert!(!runs(b"free", b"paid", Skill::Run, 10) && !runs(b"free", b"free", Skill::Run, 10));
+        assert!(!runs(b"paid", b"paid", Skill::Infer, 10) && !runs(b"paid", b"paid", Skill::Run, 11));
     }
 
     #[test]

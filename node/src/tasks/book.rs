@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mesh30k_core::attached::Usage;
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::EscrowId;
 
@@ -16,6 +17,7 @@ const OUTPUT_BYTES_MAX: usize = 16 << 20;
 pub(super) struct DonePart {
     pub(super) receipt: TaskReceipt,
     pub(super) output: Vec<u8>,
+    pub(super) usage: Option<Usage>,
 }
 
 /// The last parts done, oldest forgotten first.
@@ -106,7 +108,7 @@ pub(super) mod tests {
     }
 
     fn done(part: u32, bytes: usize) -> DonePart {
-        DonePart { receipt: receipt(part), output: vec![0; bytes] }
+        DonePart { receipt: receipt(part), output: vec![0; bytes], usage: None }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The requester's side: places a part, sends it to the agent's host, checks what comes back.
 
+mod skill;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,7 +15,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, EscrowId, Hash, NodeId};
+use mesh30k_ledger::types::{AgentId, EscrowId, Hash, NodeId, Uftns};
 use mesh30k_p2p::{Control, RequestError};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::Roster;
@@ -65,6 +67,9 @@ pub enum DispatchError {
     /// Nobody can do it.
     #[error(transparent)]
     Nobody(#[from] PlacementError),
+    /// No attached agent can.
+    #[error("no agent that {wanted} is there for at most {amount}; see `mesh30k mesh find --capability attached`")]
+    NobodyAttached { wanted: String, amount: Uftns },
     /// Everybody would say the same.
     #[error(transparent)]
     Refused(TaskRefusal),
@@ -124,7 +129,14 @@ impl Dispatcher {
             (Err(_), Some(part)) => return Ok(part.clone().into()),
             (Err(error), None) => return Err(error),
         }
-        let part = self.try_agents(&order, &escrow, work).await?;
+        let part = match &order.module {
+            // Only the escrow bounds how long hosts may say that they are busy.
+            TaskModule::Skill(call) => tokio::select! {
+                part = self.try_attached(&order, call, &escrow) => part?,
+                error = self.closed(&order) => return Err(error),
+            },
+            TaskModule::Builtin(_) | TaskModule::Bytes(_) => self.try_agents(&order, &escrow, work).await?,
+        };
         if known.is_some() {
             // Whoever did it has other keys since, and signed it again.
             self.book().keep(work, part.clone());
@@ -227,7 +239,7 @@ impl Dispatcher {
             decode(&bytes, REQUEST_BYTES_MAX).map_err(|source| Attempt::Answer { host: assignee.host, source })?
         };
         match answer {
-            TaskAnswer::Done { receipt, output } => Ok(DonePart { receipt: *receipt, output }),
+            TaskAnswer::Done { receipt, output, usage } => Ok(DonePart { receipt: *receipt, output, usage }),
             TaskAnswer::Refused(refusal) => Err(Attempt::Refused(refusal)),
         }
     }
@@ -337,10 +349,10 @@ fn check_signatures(receipt: &TaskReceipt, roster: &Roster, context: &ChainConte
 }
 
 fn module_hash(module: &TaskModule) -> Result<Hash, DispatchError> {
-    match (module.binary(), module) {
-        (Some(binary), _) => Ok(Hash::of(binary)),
+    match (module.hash(), module) {
+        (Some(hash), _) => Ok(hash),
         (None, TaskModule::Builtin(name)) => Err(DispatchError::UnknownModule(name.chars().take(64).collect())),
-        (None, TaskModule::Bytes(_)) => Err(DispatchError::UnknownModule(String::new())),
+        (None, _) => Err(DispatchError::UnknownModule(String::new())),
     }
 }
 
@@ -348,6 +360,7 @@ fn module_len(module: &TaskModule) -> usize {
     match module {
         TaskModule::Builtin(name) => name.len(),
         TaskModule::Bytes(bytes) => bytes.len(),
+        TaskModule::Skill(call) => size_of_val(call.inputs.as_slice()),
     }
 }
 
@@ -421,7 +434,7 @@ mod tests {
     fn part() -> DonePart {
         let output = b"out".to_vec();
         let report = mesh30k_ledger::features::escrow::TaskReport { output: Hash::of(&output), ..receipt(3).report };
-        DonePart { receipt: report.sign(&context(), &key(4), &key(5)), output }
+        DonePart { receipt: report.sign(&context(), &key(4), &key(5)), output, usage: None }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use mesh30k_config::TaskSettings;
+use mesh30k_core::attached::Usage;
 use mesh30k_execution::{Runner, WasmiEngine};
 use mesh30k_grid::GridHandle;
 use mesh30k_keys::host_keys::KeyInForce;
@@ -24,11 +25,12 @@ use super::agent_keys::AgentKeys;
 use super::assignments::Assignments;
 use super::book::{DonePart, ReceiptBook};
 use super::dispatch::{DispatchError, Dispatcher};
-use super::host::Host;
+use super::host::{Endings, Host};
 use super::meter::EnergyMeter;
 use super::refusal::TaskRefusal;
 use super::running::RunningParts;
 use super::wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskModule, TaskRequest};
+use crate::attached::Attached;
 use crate::mesh::MeshHandle;
 
 /// Requests of other nodes that are looked at or waited for at a time; further ones are refused as busy.
@@ -53,11 +55,13 @@ pub struct Dispatched {
     pub receipt: TaskReceipt,
     /// What the module returned.
     pub output: Vec<u8>,
+    /// Tokens that are charged, of a language model.
+    pub usage: Option<Usage>,
 }
 
 impl From<DonePart> for Dispatched {
-    fn from(DonePart { receipt, output }: DonePart) -> Self {
-        Self { receipt, output }
+    fn from(DonePart { receipt, output, usage }: DonePart) -> Self {
+        Self { receipt, output, usage }
     }
 }
 
@@ -68,6 +72,7 @@ pub struct TaskParts {
     pub control: Control,
     /// Registry, freezes, mesh time.
     pub mesh: MeshHandle,
+    pub attached: Attached,
     /// The node's own keys.
     pub identity: Arc<NodeIdentity>,
     /// The one of them that signs for the host.
@@ -98,6 +103,8 @@ pub fn start(parts: TaskParts) -> Result<TaskHandle, AcceptError> {
     let host = Arc::new(Host {
         ledger: parts.ledger,
         mesh: parts.mesh,
+        attached: parts.attached,
+        endings: Endings::default(),
         is_enabled: parts.settings.enabled,
         grants: parts.settings.granted(),
         runner,

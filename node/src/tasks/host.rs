@@ -1,9 +1,12 @@
 //! The host's side: looks, runs, measures, signs.
 
+mod skill;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_execution::energy::Energy;
 use mesh30k_execution::{ExecutionError, HostFunction, Job, Runner};
 use mesh30k_grid::GridHandle;
 use mesh30k_keys::host_keys::KeyInForce;
@@ -16,13 +19,15 @@ use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::{Metrics, TaskOutcome};
 
+pub(super) use self::skill::Endings;
 use super::admission::{Admission, HostView, admit};
 use super::agent_keys::AgentKeys;
 use super::book::{DonePart, ReceiptBook};
 use super::meter::EnergyMeter;
 use super::refusal::TaskRefusal;
 use super::running::{Running, RunningParts};
-use super::wire::{TaskAnswer, TaskRequest};
+use super::wire::{TaskAnswer, TaskModule, TaskRequest, WorkId};
+use crate::attached::Attached;
 use crate::mesh::MeshHandle;
 
 /// How long an escrow that is not final here yet is waited for: a few blocks.
@@ -35,6 +40,8 @@ pub(super) struct Host {
     pub(super) is_enabled: bool,
     pub(super) grants: Vec<HostFunction>,
     pub(super) runner: Runner,
+    pub(super) attached: Attached,
+    pub(super) endings: Endings,
     pub(super) host_key: KeyInForce,
     pub(super) agent_keys: AgentKeys,
     pub(super) meter: EnergyMeter,
@@ -50,15 +57,27 @@ struct Admitted {
     task: Hash,
     agent: AgentRecord,
     host: NodeRecord,
-    module: Bytes,
     module_hash: Hash,
+}
+
+/// What a part took.
+#[derive(Clone, Copy)]
+struct Effort {
+    fuel: u64,
+    wall_us: u64,
+    peak_memory_bytes: u64,
+    energy: Energy,
 }
 
 impl Host {
     /// Does a part, or says why not.
     pub(super) async fn handle(self: Arc<Self>, request: TaskRequest) -> TaskAnswer {
-        match self.run(request).await {
-            Ok(part) => TaskAnswer::Done { receipt: Box::new(part.receipt), output: part.output },
+        let done = match &request.module {
+            TaskModule::Skill(call) => self.run_skill(&request, call).await,
+            TaskModule::Builtin(_) | TaskModule::Bytes(_) => self.run(request).await,
+        };
+        match done {
+            Ok(part) => TaskAnswer::Done { receipt: Box::new(part.receipt), output: part.output, usage: part.usage },
             Err(refusal) => {
                 tracing::debug!(%refusal, "a part of a task was not done");
                 TaskAnswer::Refused(refusal)
@@ -77,8 +96,8 @@ impl Host {
 
     async fn run(&self, request: TaskRequest) -> Result<DonePart, TaskRefusal> {
         let work = request.work();
-        if let Some(done) = self.book().get(&work).cloned() {
-            return Ok(DonePart { receipt: self.signed(done.receipt.report)?, ..done });
+        if let Some(done) = self.remembered(&work) {
+            return done;
         }
         let admitted = self.admitted(&request).await.inspect_err(|_| self.refused())?;
         let agents = admitted.host.agents.iter().map(|range| range.count).fold(0, u32::saturating_add);
@@ -95,11 +114,14 @@ impl Host {
         Ok(part)
     }
 
+    fn remembered(&self, work: &WorkId) -> Option<Result<DonePart, TaskRefusal>> {
+        let done = self.book().get(work).cloned()?;
+        Some(self.signed(done.receipt.report).map(|receipt| DonePart { receipt, ..done }))
+    }
+
     async fn admitted(&self, request: &TaskRequest) -> Result<Admitted, TaskRefusal> {
         let node = self.mesh.me();
-        let binary = request.module.binary().ok_or_else(|| unknown_module(request))?;
-        let module = Bytes::copy_from_slice(binary);
-        let module_hash = Hash::of(&module);
+        let module_hash = request.module.hash().ok_or_else(|| unknown_module(request))?;
         let mut finals = self.ledger.finals();
         let admission = tokio::time::timeout(ESCROW_WAIT, async {
             loop {
@@ -115,7 +137,7 @@ impl Host {
             Err(TaskRefusal::NoEscrow(request.escrow))
         });
         let (task, agent, host) = admission.await.unwrap_or(Err(TaskRefusal::NoEscrow(request.escrow)))?;
-        Ok(Admitted { task, agent, host, module, module_hash })
+        Ok(Admitted { task, agent, host, module_hash })
     }
 
     fn look(&self, request: &TaskRequest, node: NodeId) -> Result<(HostView, NodeRecord), TaskRefusal> {
@@ -139,7 +161,7 @@ impl Host {
     ) -> Result<DonePart, TaskRefusal> {
         let standing = self.ledger.read(|state| query::standing(state, &request.escrow, &admitted.host));
         let job = Job {
-            module: admitted.module.clone(),
+            module: Bytes::copy_from_slice(request.module.binary().ok_or_else(|| unknown_module(request))?),
             input: Bytes::copy_from_slice(&request.input),
             limits: self.runner.ceiling(),
             grants: self.grants.clone(),
@@ -148,11 +170,25 @@ impl Host {
         };
         let started = self.meter.start();
         let execution = self.runner.run(job).await.inspect_err(|error| self.count_error(error))?;
-        let energy = self.meter.finish(started, &execution, admitted.agent.class);
+        let (fuel, wall_us, peak_memory_bytes) = (execution.fuel, execution.wall_us, execution.peak_memory_bytes);
+        let energy = self.meter.finish(started, Some(fuel), wall_us, admitted.agent.class);
         if execution.exit.code() != 0 {
             self.metrics.count_task(TaskOutcome::Failed, execution.wall_us, energy.energy_mj);
             return Err(TaskRefusal::Failed(execution.exit.code()));
         }
+        let effort = Effort { fuel, wall_us, peak_memory_bytes, energy };
+        let receipt = self.receipt(request, admitted, Hash(execution.output_hash), effort)?;
+        Ok(DonePart { receipt, output: execution.output, usage: None })
+    }
+
+    fn receipt(
+        &self,
+        request: &TaskRequest,
+        admitted: &Admitted,
+        output: Hash,
+        effort: Effort,
+    ) -> Result<TaskReceipt, TaskRefusal> {
+        let Effort { fuel, wall_us, peak_memory_bytes, energy } = effort;
         let intensity = self.ledger.read(|state| query::intensity_mg_per_kwh(state, admitted.host.region));
         let in_force = intensity.map_err(|error| host_fault(&error))?;
         let now = TimeMs(clock::wall_ms());
@@ -166,11 +202,11 @@ impl Host {
             part: request.part,
             module: admitted.module_hash,
             input: Hash::of(&request.input),
-            output: Hash(execution.output_hash),
+            output,
             exit_code: 0,
-            fuel: execution.fuel,
-            wall_us: execution.wall_us,
-            peak_memory_bytes: execution.peak_memory_bytes,
+            fuel,
+            wall_us,
+            peak_memory_bytes,
             energy_mj: energy.energy_mj,
             energy_method: energy.method,
             intensity_mg_per_kwh,
@@ -179,8 +215,8 @@ impl Host {
             host: admitted.host.id,
             agent: admitted.agent.id,
         };
-        self.metrics.count_task(TaskOutcome::Completed, execution.wall_us, energy.energy_mj);
-        Ok(DonePart { receipt: self.signed(report)?, output: execution.output })
+        self.metrics.count_task(TaskOutcome::Completed, wall_us, energy.energy_mj);
+        self.signed(report)
     }
 
     /// Work that could never be paid is not handed out.
@@ -245,8 +281,8 @@ fn read_view(
 
 fn unknown_module(request: &TaskRequest) -> TaskRefusal {
     match &request.module {
-        super::wire::TaskModule::Builtin(name) => TaskRefusal::UnknownModule(name.chars().take(64).collect()),
-        super::wire::TaskModule::Bytes(_) => TaskRefusal::Malformed("no module in it".to_owned()),
+        TaskModule::Builtin(name) => TaskRefusal::UnknownModule(name.chars().take(64).collect()),
+        TaskModule::Bytes(_) | TaskModule::Skill(_) => TaskRefusal::Malformed("no module in it".to_owned()),
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_ledger::types::AgentClass;
 
-use mesh30k_execution::Execution;
 use mesh30k_execution::energy::{Energy, RAPL_DIR, Rapl, Usage, calibrate, class_power_mw, measure};
 
 /// Microseconds of one tick of `/proc/stat`; its unit is 1/100 s on every Linux there is.
@@ -38,26 +37,27 @@ impl EnergyMeter {
         Started { package_uj, busy_us: package_uj.and_then(|_| busy_us(&read_stat()?)) }
     }
 
-    pub(super) fn finish(&self, started: Started, execution: &Execution, class: AgentClass) -> Energy {
+    /// Work outside the sandbox has no `fuel`: it neither calibrates nor is reckoned by what was calibrated.
+    pub(super) fn finish(&self, started: Started, fuel: Option<u64>, wall_us: u64, class: AgentClass) -> Energy {
         let after_uj = self.rapl.as_ref().and_then(Rapl::read_uj);
         let package_uj = match (&self.rapl, started.package_uj, after_uj) {
             (Some(rapl), Some(before), Some(after)) => Some(rapl.between_uj(before, after)),
             _ => None,
         };
         let busy_us = read_stat().and_then(|text| busy_us(&text)).zip(started.busy_us);
-        let share_ppm = share_ppm(execution.wall_us, busy_us.map(|(after, before)| after.saturating_sub(before)));
+        let share_ppm = share_ppm(wall_us, busy_us.map(|(after, before)| after.saturating_sub(before)));
         let learned = self.mj_per_gfuel.load(Ordering::Relaxed);
         if let Some(uj) = package_uj.filter(|uj| *uj > 0)
-            && let Some(mj_per_gfuel) = calibrate(uj.saturating_mul(u64::from(share_ppm)) / PPM, execution.fuel)
+            && let Some(mj_per_gfuel) = calibrate(uj.saturating_mul(u64::from(share_ppm)) / PPM, fuel.unwrap_or(0))
         {
             self.mj_per_gfuel.store(mj_per_gfuel, Ordering::Relaxed);
         }
         measure(&Usage {
             package_uj,
             share_ppm,
-            fuel: execution.fuel,
-            mj_per_gfuel: Some(learned).filter(|value| *value > 0),
-            wall_us: execution.wall_us,
+            fuel: fuel.unwrap_or(0),
+            mj_per_gfuel: Some(learned).filter(|value| *value > 0 && fuel.is_some()),
+            wall_us,
             class_power_mw: class_power_mw(class),
         })
     }

@@ -69,6 +69,18 @@ pub enum TaskRefusal {
     /// What the part emitted here cannot be paid for from its escrow, so it would not be paid at all.
     #[error("the part's footprint here can't be paid from its escrow, so its output is not handed out: {0}")]
     ReserveShort(String),
+    /// Anybody can name an escrow; only its opener chose what it is for.
+    #[error(
+        "escrow {0} does not pay for this work: it was opened for another input or skill, or for less than the price"
+    )]
+    OtherWork(EscrowId),
+    #[error("no program of that name, skill and price is attached as agent {0} now")]
+    NotAttached(AgentId),
+    #[error("all slots of agent {0} are in use")]
+    Occupied(AgentId),
+    /// An attached agent began and did not finish.
+    #[error("agent {agent} failed: {reason}")]
+    AgentFailed { agent: AgentId, reason: String, retry: bool },
 }
 
 impl TaskRefusal {
@@ -76,7 +88,10 @@ impl TaskRefusal {
     #[must_use]
     pub const fn is_local(&self) -> bool {
         match self {
+            Self::AgentFailed { retry, .. } => *retry,
             Self::Disabled(_)
+            | Self::NotAttached(_)
+            | Self::Occupied(_)
             | Self::NoEscrow(_)
             | Self::UnknownModule(_)
             | Self::NotHosted { .. }
@@ -93,6 +108,7 @@ impl TaskRefusal {
             | Self::OtherModule { .. }
             | Self::Execution { .. }
             | Self::Failed(_)
+            | Self::OtherWork(_)
             | Self::AnswerTooLarge { .. }
             | Self::Malformed(_) => false,
         }

@@ -2,6 +2,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_api::modules::builtin;
+use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{AgentId, EscrowId, Hash};
@@ -19,6 +20,20 @@ pub enum TaskModule {
     Builtin(String),
     /// WebAssembly in binary form.
     Bytes(Vec<u8>),
+    /// None: an attached agent does the work.
+    Skill(SkillCall),
+}
+
+/// What is asked of an attached agent.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct SkillCall {
+    pub skill: Skill,
+    /// The agent must be called so.
+    pub name: Option<AgentName>,
+    /// Hashes of the inputs of all parts: with the skill they make the name of the escrow's task.
+    pub inputs: Vec<Hash>,
+    /// The agent's price as the requester's node knows it, once it has chosen one.
+    pub price_uftns: u64,
 }
 
 /// One part of a task, offered to an agent.
@@ -41,6 +56,8 @@ pub enum TaskAnswer {
         receipt: Box<TaskReceipt>,
         /// What the module returned.
         output: Vec<u8>,
+        /// Tokens that are charged, of a language model.
+        usage: Option<Usage>,
     },
     /// Not done.
     Refused(TaskRefusal),
@@ -62,7 +79,14 @@ impl TaskModule {
         match self {
             Self::Builtin(name) => builtin(name).map(|module| module.wasm),
             Self::Bytes(bytes) => Some(bytes),
+            Self::Skill(_) => None,
         }
+    }
+
+    /// What escrows call it; none if no module of that name ships with the node.
+    #[must_use]
+    pub fn hash(&self) -> Option<Hash> {
+        if let Self::Skill(call) = self { Some(call.skill.module()) } else { self.binary().map(Hash::of) }
     }
 }
 
@@ -91,9 +115,9 @@ mod tests {
     #[test]
     fn an_answer_that_does_not_fit_the_lane_becomes_a_refusal_that_says_so() {
         let receipt = super::super::book::tests::receipt(1);
-        let fits = TaskAnswer::Done { receipt: Box::new(receipt), output: vec![7; 1_000] };
+        let fits = TaskAnswer::Done { receipt: Box::new(receipt), output: vec![7; 1_000], usage: None };
         assert_eq!(mesh30k_ledger::codec::decode::<TaskAnswer>(&fits.to_bytes(), REQUEST_BYTES_MAX).unwrap(), fits);
-        let large = TaskAnswer::Done { receipt: Box::new(receipt), output: vec![7; REQUEST_BYTES_MAX] };
+        let large = TaskAnswer::Done { receipt: Box::new(receipt), output: vec![7; REQUEST_BYTES_MAX], usage: None };
         let read: TaskAnswer = mesh30k_ledger::codec::decode(&large.to_bytes(), REQUEST_BYTES_MAX).unwrap();
         assert!(matches!(read, TaskAnswer::Refused(TaskRefusal::AnswerTooLarge { .. })), "{read:?}");
     }

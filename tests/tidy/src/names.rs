@@ -113,7 +113,8 @@ fn has_word(content: &str, word: &str, whole: bool) -> bool {
     let inside = |c: char| c.is_alphanumeric() || c == '_';
     content.match_indices(word).any(|(at, _)| {
         let opens = word.ends_with('(') || !content[at + word.len()..].starts_with(inside);
-        !whole || (!content[..at].ends_with(inside) && opens)
+        // The routes of the work API are no place.
+        if whole { !content[..at].ends_with(inside) && opens } else { !content[..at].ends_with("/v1") }
     })
 }
 

@@ -1,5 +1,6 @@
 //! A task over several parts: escrow, dispatch, release, proof; the CLI and the testnet driver share it.
 
+mod csv;
 mod error;
 
 use std::sync::Mutex;
@@ -7,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_core::attached::{AgentName, Skill, Usage, task_name};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::features::purpose::Purpose;
@@ -23,13 +25,14 @@ use crate::client::wallet::{Wallet, WalletError};
 use crate::client::{ApiClient, ClientError};
 use crate::modules::builtin;
 use crate::reserve::ReserveAnswer;
-use crate::tasks::{DispatchAnswer, DispatchRequest};
+use crate::tasks::{DispatchAnswer, DispatchRequest, SkillOrder};
 
+pub use csv::split_csv;
 pub use error::{AnswerError, TaskError};
 
 /// Parts that are dispatched at a time.
 const DISPATCHES: usize = 4;
-/// How long one part may take, other agents' tries included.
+/// How long one part of a module may take, other agents' tries included.
 const DISPATCH_TIMEOUT: Duration = Duration::from_secs(100);
 /// How long an escrow or a release may take to be final.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,9 +46,17 @@ pub enum Module {
     Named(String),
     /// WebAssembly in binary form.
     Bytes(Vec<u8>),
+    /// Whatever an attached agent of this skill does; with a name, one that is called so.
+    Skill { skill: Skill, name: Option<AgentName> },
 }
 
 impl Module {
+    /// The skill, if attached agents do it.
+    #[must_use]
+    pub const fn skill(&self) -> Option<Skill> {
+        if let Self::Skill { skill, .. } = self { Some(*skill) } else { None }
+    }
+
     /// The hash that the escrow names.
     ///
     /// # Errors
@@ -57,6 +68,7 @@ impl Module {
                 Ok(Hash::of(module.wasm))
             }
             Self::Bytes(bytes) => Ok(Hash::of(bytes)),
+            Self::Skill { skill, .. } => Ok(skill.module()),
         }
     }
 }
@@ -99,10 +111,11 @@ impl TaskOrder {
     /// # Errors
     /// When no module of its name ships with this program.
     pub fn task(&self) -> Result<Hash, TaskError> {
-        let module = self.module.hash()?;
-        let inputs: Vec<Hash> = self.inputs.iter().map(|input| Hash::of(input)).collect();
-        let named: Vec<&[u8]> = inputs.iter().map(|hash| hash.as_bytes().as_slice()).collect();
-        Ok(Hash::derive("mesh30k task name v1", &[&[module.as_bytes().as_slice()][..], &named[..]].concat()))
+        Ok(task_name(&self.module.hash()?, &self.input_hashes()))
+    }
+
+    fn input_hashes(&self) -> Vec<Hash> {
+        self.inputs.iter().map(|input| Hash::of(input)).collect()
     }
 
     /// Its parts, as many as an escrow can have.
@@ -145,6 +158,8 @@ pub struct PartResult {
     pub carbon_ug: u64,
     /// Time it ran, microseconds.
     pub wall_us: u64,
+    /// Tokens that are charged, of a language model.
+    pub usage: Option<Usage>,
     /// What it cost in all.
     pub price_uftns: u64,
     /// The transaction that paid it.
@@ -169,52 +184,6 @@ pub struct TaskResult {
 
 fn as_hex<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&hex::encode(bytes))
-}
-
-/// Splits a CSV by lines into `parts` inputs, each with the header line; no line is cut, and the numbers of lines differ by
-/// at most one.
-///
-/// # Errors
-/// [`TaskError::Parts`] for no parts, [`TaskError::TooFewLines`] when a part would be empty.
-pub fn split_csv(bytes: &[u8], parts: usize) -> Result<Vec<Vec<u8>>, TaskError> {
-    if parts == 0 {
-        return Err(TaskError::Parts(parts));
-    }
-    let mut lines = lines(bytes).into_iter().filter(|line| !line.trim_ascii().is_empty());
-    let header = lines.next().unwrap_or_default();
-    let lines: Vec<&[u8]> = lines.collect();
-    if lines.len() < parts {
-        return Err(TaskError::TooFewLines { parts, lines: lines.len() });
-    }
-    let ends = (1..=parts).map(|part| lines.len() * part / parts);
-    let mut from = 0;
-    let mut inputs = Vec::with_capacity(parts);
-    for end in ends {
-        let mut input = header.to_vec();
-        for line in lines.iter().take(end).skip(from) {
-            if !input.ends_with(b"\n") {
-                input.push(b'\n');
-            }
-            input.extend_from_slice(line);
-        }
-        inputs.push(input);
-        from = end;
-    }
-    Ok(inputs)
-}
-
-/// Lines with their ends; one within quotes ends none.
-fn lines(bytes: &[u8]) -> Vec<&[u8]> {
-    let (mut is_quoted, mut before) = (false, b'\n');
-    let ends_here = |byte: &u8| {
-        // Elsewhere a quote is a letter like others; two of them within quotes end nothing.
-        if *byte == b'"' && (is_quoted || matches!(before, b'\n' | b',' | b';' | b'\t' | b'"')) {
-            is_quoted = !is_quoted;
-        }
-        before = *byte;
-        *byte == b'\n' && !is_quoted
-    };
-    bytes.split_inclusive(ends_here).collect()
 }
 
 /// Has a task done: opens the escrow, has every part done, pays each against its receipt and checks the proof of each
@@ -250,14 +219,16 @@ pub fn cancel(wallet: &Wallet, escrow: EscrowId) -> Result<String, WalletError> 
 /// [`TaskError`].
 pub fn open(wallet: &Wallet, order: &TaskOrder) -> Result<EscrowId, TaskError> {
     let module = order.module.hash()?;
+    // The advice reckons with the footprint of a module, and a model or a person may take minutes.
+    let least = order.module.skill().map_or(Uftns::ZERO, |_| order.amount_per_part);
     let reserve_per_part = match order.reserve_per_part {
         Some(reserve) => reserve,
-        None => advised_reserve(wallet.client(), &wallet.account(), order.amount_per_part, &module)?,
+        None => advised_reserve(wallet.client(), &wallet.account(), order.amount_per_part, &module)?.max(least),
     };
     let open = EscrowOpen {
         task: order.task()?,
         module,
-        capability: Capabilities::COMPUTE,
+        capability: order.module.skill().map_or(Capabilities::COMPUTE, Skill::capability),
         parts: order.parts()?,
         amount_per_part: order.amount_per_part,
         reserve_per_part,
@@ -312,6 +283,7 @@ pub fn work(
             energy_method: answer.energy_method,
             carbon_ug: answer.carbon_ug,
             wall_us: answer.wall_us,
+            usage: answer.usage,
             price_uftns,
             release,
         });
@@ -360,7 +332,8 @@ fn dispatch_all(
     parts: &[u32],
     tell: &(dyn Fn(Progress) + Sync),
 ) -> (Vec<(u32, DispatchAnswer)>, Option<TaskError>) {
-    let client = ApiClient::with_timeout(client.base(), DISPATCH_TIMEOUT);
+    let timeout = order.module.skill().map_or(DISPATCH_TIMEOUT, |_| Duration::from_millis(order.deadline_ms));
+    let client = ApiClient::with_timeout(client.base(), timeout);
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let answers: Mutex<Vec<Option<Result<DispatchAnswer, ClientError>>>> = Mutex::new(Vec::new());
     answers.lock().unwrap_or_else(std::sync::PoisonError::into_inner).resize_with(parts.len(), || None);
@@ -408,12 +381,15 @@ fn dispatch(
     part: u32,
     input: &[u8],
 ) -> Result<DispatchAnswer, ClientError> {
-    let (module_hex, module_name) = match &order.module {
-        Module::Named(name) => (String::new(), name.clone()),
-        Module::Bytes(bytes) => (hex::encode(bytes), String::new()),
+    let (module_hex, module_name, skill) = match &order.module {
+        Module::Named(name) => (String::new(), name.clone(), None),
+        Module::Bytes(bytes) => (hex::encode(bytes), String::new(), None),
+        &Module::Skill { skill, name } => {
+            (String::new(), String::new(), Some(SkillOrder { skill, name, inputs: order.input_hashes() }))
+        }
     };
     let input_hex = hex::encode(input);
-    let request = DispatchRequest { escrow, part, module_hex, module_name, input_hex, agent: order.agent };
+    let request = DispatchRequest { escrow, part, module_hex, module_name, skill, input_hex, agent: order.agent };
     client.post("/v1/tasks/dispatch", &request)
 }
 
@@ -453,39 +429,6 @@ fn unhex(what: &'static str, text: &str) -> Result<Vec<u8>, TaskError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_csv_is_split_by_lines_with_its_header_and_nothing_lost() {
-        let csv = "hour,value\n".to_owned() + &(0..23).map(|n| format!("{n},{n}\n")).collect::<String>() + "\n23,23";
-        for parts in [1, 2, 7, 24] {
-            let inputs = split_csv(csv.as_bytes(), parts).unwrap();
-            assert_eq!(inputs.len(), parts);
-            let mut lines = Vec::new();
-            let mut sizes = Vec::new();
-            for input in &inputs {
-                let text = std::str::from_utf8(input).unwrap();
-                assert!(text.starts_with("hour,value\n"));
-                sizes.push(text.lines().count() - 1);
-                lines.extend(text.lines().skip(1).map(str::to_owned));
-            }
-            assert_eq!(lines, (0..24).map(|n| format!("{n},{n}")).collect::<Vec<_>>());
-            assert!(sizes.iter().max().unwrap() - sizes.iter().min().unwrap() <= 1, "{sizes:?}");
-        }
-    }
-
-    #[test]
-    fn a_line_within_quotes_is_not_cut() {
-        let rows = ["name,note\n", "\"a\",\"two\nlines, \"\"so\"\"\n\"\n", "b,5\" wide\n", "c,\n"];
-        let inputs = split_csv(rows.concat().as_bytes(), 3).unwrap();
-        assert_eq!(inputs, rows[1..].iter().map(|row| [rows[0], row].concat().into_bytes()).collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn parts_without_lines_are_refused() {
-        assert!(matches!(split_csv(b"a,b\n1,2\n", 2), Err(TaskError::TooFewLines { parts: 2, lines: 1 })));
-        assert!(matches!(split_csv(b"", 1), Err(TaskError::TooFewLines { parts: 1, lines: 0 })));
-        assert!(matches!(split_csv(b"a\n1\n", 0), Err(TaskError::Parts(0))));
-    }
 
     #[test]
     fn a_shipped_module_is_named_by_what_it_holds() {

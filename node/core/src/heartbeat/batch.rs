@@ -1,5 +1,6 @@
 //! The signed batch of a host: one signature for all its agents.
 
+use crate::attached::AgentName;
 use crate::registry::{AgentState, EnergySource, Impedance, reliability_ppm};
 use crate::wire::Hlc;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -39,6 +40,8 @@ pub struct AgentReport {
     pub energy: EnergySource,
     /// Price of a unit of its work.
     pub price_uftns: u64,
+    /// What its owner calls it, if it is attached.
+    pub name: Option<AgentName>,
 }
 
 impl AgentReport {
@@ -55,6 +58,7 @@ impl AgentReport {
             context: Hash::ZERO,
             energy: EnergySource::Grid,
             price_uftns: 0,
+            name: None,
         }
     }
 }

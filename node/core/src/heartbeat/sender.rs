@@ -182,13 +182,13 @@ impl HeartbeatSender {
 }
 
 fn is_jump(old: &AgentReport, new: &AgentReport) -> bool {
-    old.state != new.state || change_ppm(new.impedance.z_us(), old.impedance.z_us()) >= JUMP_PPM
+    (old.state, old.name) != (new.state, new.name) || change_ppm(new.impedance.z_us(), old.impedance.z_us()) >= JUMP_PPM
 }
 
 fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
     let (a, b) = (&old.impedance, &new.impedance);
-    let facts =
-        (old.state, old.context, old.energy, old.price_uftns) != (new.state, new.context, new.energy, new.price_uftns);
+    let facts = (old.state, old.context, old.energy, old.price_uftns, old.name)
+        != (new.state, new.context, new.energy, new.price_uftns, new.name);
     let delays = [
         (a.z_us(), b.z_us()),
         (a.one_way_p50_us, b.one_way_p50_us),

@@ -46,6 +46,15 @@ fn price_and_carbon_turn_the_choice_only_when_asked() {
 }
 
 #[test]
+fn who_often_fails_comes_later_unless_asked_for_by_name() {
+    let name = "poet".parse().ok();
+    let view = view(&[AgentReport { reliability_ppm: 400_000, name, ..report(1, 100_000) }, report(2, 150_000)]);
+    let request = PlacementRequest { parts: 1, ..PlacementRequest::default() };
+    assert_eq!(agents(&view, &ActiveFreezes::new(), &request), Ok(vec![2]));
+    assert_eq!(agents(&view, &ActiveFreezes::new(), &PlacementRequest { name, ..request }), Ok(vec![1]));
+}
+
+#[test]
 fn frozen_excluded_and_quarantined_agents_get_nothing() {
     let quarantined = AgentReport { state: AgentState::Quarantined, ..report(1, 1) };
     let view = view(&[quarantined, report(2, 5), report(3, 6), report(4, 7)]);

@@ -1,6 +1,7 @@
 //! One agent in the registry.
 
 use super::{Capabilities, DEGRADED_ABOVE_SCORE, Impedance, UNSTABLE_ABOVE_PPM, score};
+use crate::attached::AgentName;
 use crate::heartbeat::AgentReport;
 use crate::wire::Hlc;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -90,6 +91,8 @@ pub struct Record {
     pub energy: EnergySource,
     /// Price of a unit of its work.
     pub price_uftns: u64,
+    /// What its owner calls it, if it is attached.
+    pub name: Option<AgentName>,
     /// Sequence of the batch that last reported it: rises with every change.
     pub version: u64,
 }
@@ -100,7 +103,10 @@ impl Record {
     pub fn new(registration: &AgentRegistration, report: &AgentReport, last_heartbeat: Hlc, version: u64) -> Self {
         let z_us = report.impedance.z_us();
         let score = score(z_us, registration.class);
-        let slow = registration.class != AgentClass::F && score > DEGRADED_ABOVE_SCORE;
+        // People and models are slow by nature.
+        let may_be_slow =
+            registration.class == AgentClass::F || registration.capabilities.contains(Capabilities::ATTACHED);
+        let slow = !may_be_slow && score > DEGRADED_ABOVE_SCORE;
         let state = if slow && report.state == AgentState::Active { AgentState::Degraded } else { report.state };
         Self {
             agent: registration.agent,
@@ -120,6 +126,7 @@ impl Record {
             region: registration.region,
             energy: report.energy,
             price_uftns: report.price_uftns,
+            name: report.name,
             version,
         }
     }

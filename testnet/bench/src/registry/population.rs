@@ -158,6 +158,7 @@ impl Population {
             context: Hash([0; 32]),
             energy: if numbers.below(4) == 0 { EnergySource::Wind } else { EnergySource::Grid },
             price_uftns: numbers.below(1_000),
+            name: None,
         }
     }
 }

@@ -1,0 +1,42 @@
+//! `/v1/tokens`: what lets a program spend from the node's account. Every request carries the owner's token.
+
+use std::path::PathBuf;
+
+use mesh30k_core::attached::AgentName;
+use mesh30k_ledger::types::Uftns;
+use serde::{Deserialize, Serialize};
+
+/// The file with the owner's token. Clients know its name, so that no answer makes them read another file.
+pub const OWNER_TOKEN_FILE: &str = "owner.token";
+
+/// `GET /v1/owner`, open to all: the owner is whoever can read [`OWNER_TOKEN_FILE`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OwnerAnswer {
+    /// Where that file is.
+    pub folder: PathBuf,
+}
+
+/// `POST /v1/tokens`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TokenRequest {
+    pub name: AgentName,
+    /// The most it ever spends.
+    pub limit_uftns: Uftns,
+}
+
+/// Answer to `POST /v1/tokens`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TokenAnswer {
+    /// Said this once; the node keeps its hash.
+    pub token: String,
+}
+
+/// One row of `GET /v1/tokens`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct TokenRow {
+    pub name: AgentName,
+    pub limit_uftns: Uftns,
+    /// With what is set aside for work that runs.
+    pub spent_uftns: Uftns,
+}

@@ -1,0 +1,85 @@
+//! What an owner calls an agent.
+
+use std::str::FromStr;
+use std::{fmt, io};
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use serde::{Deserialize, Serialize};
+
+/// Bytes of a name, at most.
+pub const NAME_BYTES_MAX: usize = 32;
+
+/// A name that is safe in a URL and on a terminal. It is unique on its node; agents of one name on several nodes stand in for each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct AgentName([u8; NAME_BYTES_MAX]);
+
+/// A text that is no name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a name has 1 to {NAME_BYTES_MAX} letters, digits or signs of `._:-`, and begins with a letter or a digit")]
+pub struct NameError;
+
+impl AgentName {
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
+    }
+
+    /// Whether a name may have this character.
+    #[must_use]
+    pub const fn allows(letter: char) -> bool {
+        letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | ':' | '-')
+    }
+}
+
+impl FromStr for AgentName {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        if !text.starts_with(|first: char| first.is_ascii_alphanumeric()) || !text.chars().all(Self::allows) {
+            return Err(NameError);
+        }
+        let mut bytes = [0; NAME_BYTES_MAX];
+        bytes.get_mut(..text.len()).ok_or(NameError)?.copy_from_slice(text.as_bytes());
+        Ok(Self(bytes))
+    }
+}
+
+impl TryFrom<String> for AgentName {
+    type Error = NameError;
+
+    fn try_from(text: String) -> Result<Self, NameError> {
+        text.parse()
+    }
+}
+
+impl From<AgentName> for String {
+    fn from(name: AgentName) -> Self {
+        name.as_str().to_owned()
+    }
+}
+
+impl fmt::Display for AgentName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(self.as_str())
+    }
+}
+
+impl fmt::Debug for AgentName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(self.as_str())
+    }
+}
+
+impl BorshSerialize for AgentName {
+    fn serialize<W: io::Write>(&self, writer: &mut W) -> io::Result<()> {
+        writer.write_all(&self.0)
+    }
+}
+
+impl BorshDeserialize for AgentName {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
+        let unchecked = Self(BorshDeserialize::deserialize_reader(reader)?);
+        unchecked.as_str().parse().map_err(|error: NameError| io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+}

@@ -1,0 +1,72 @@
+//! The owner attaches agents, tries them and looks at them.
+
+use axum::extract::State;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration, LogRow, TrialAnswer, TrialRequest};
+use mesh30k_api::work::Accepted;
+use mesh30k_core::attached::{AgentName, Offer, OfferKind};
+use mesh30k_ledger::types::{Hash, Uftns};
+
+use super::bearer::Owner;
+use super::extract::{Body, Segment};
+use super::problem::{ApiError, sentence};
+use super::state::ApiState;
+use crate::attached::AttachError;
+use crate::tasks::Bill;
+
+type Answer<T> = Result<Json<T>, ApiError>;
+
+pub(super) fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/agents", get(list).post(attach))
+        .route("/v1/agents/{name}", get(show))
+        .route("/v1/agents/{name}/logs", get(logs))
+        .route("/v1/agents/{name}/trial", post(trial))
+        .route("/v1/agents/{name}/detach", post(detach))
+}
+
+async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
+    state.member()?.seating.attach(declared).await.map(Json).map_err(|error| match error {
+        AttachError::Taken(_) => ApiError::conflict(sentence(&error)),
+        AttachError::OutOfRange { .. } => ApiError::bad_request(sentence(&error)),
+        AttachError::Registration(_) => ApiError::refused(sentence(&error)),
+        AttachError::State(_) | AttachError::Token(_) | AttachError::File(_) => ApiError::internal(&error),
+    })
+}
+
+async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<AttachedRow>> {
+    Ok(Json(state.member()?.attached.rows()))
+}
+
+async fn show(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<AttachedRow> {
+    named(&state, name).map(Json)
+}
+
+async fn logs(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
+    Ok(Json(state.member()?.attached.log(named(&state, name)?.agent)))
+}
+
+async fn trial(
+    State(state): State<ApiState>,
+    _: Owner,
+    Segment(name): Segment<AgentName>,
+    Body(TrialRequest { input }): Body<TrialRequest>,
+) -> Answer<TrialAnswer> {
+    let (row, input_bytes) = (named(&state, name)?, input.len());
+    let offer = Offer::new(OfferKind::Trial, Hash::of(input.as_bytes()), input);
+    let done = state.member()?.attached.offer(row.agent, offer)?.outcome().await?;
+    let bill = Bill::new(row.skill, row.price_uftns.0, done.usage, input_bytes, done.output.len());
+    Ok(Json(TrialAnswer { output: done.output, wall_us: done.wall_us, price_uftns: Uftns(bill.cost_uftns) }))
+}
+
+async fn detach(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+    named(&state, name)?;
+    state.member()?.seating.detach(name).await.map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(Accepted {}))
+}
+
+fn named(state: &ApiState, name: AgentName) -> Result<AttachedRow, ApiError> {
+    let row = state.member()?.attached.rows().into_iter().find(|row| row.name == name);
+    row.ok_or_else(|| ApiError::not_found(format!("no agent {name} is attached here; see `mesh30k agent list`")))
+}

@@ -1,0 +1,57 @@
+//! The owner makes and revokes tokens that spend.
+
+use axum::extract::State;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use mesh30k_api::tokens::{OwnerAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_api::work::Accepted;
+use mesh30k_core::attached::AgentName;
+
+use super::bearer::{Owner, Spending};
+use super::extract::{Body, Segment};
+use super::problem::{ApiError, sentence};
+use super::state::ApiState;
+use crate::attached::TokenError;
+
+type Answer<T> = Result<Json<T>, ApiError>;
+
+pub(super) fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/owner", get(owner))
+        .route("/v1/token", get(own))
+        .route("/v1/tokens", get(list).post(create))
+        .route("/v1/tokens/{name}/revoke", post(revoke))
+}
+
+async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {
+    Ok(Json(OwnerAnswer { folder: state.member()?.tokens.folder().to_owned() }))
+}
+
+/// A program asks what it has left.
+async fn own(State(state): State<ApiState>, Spending(id): Spending) -> Answer<TokenRow> {
+    Ok(Json(state.member()?.tokens.row(id).ok_or(TokenError::Unknown)?))
+}
+
+async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<TokenRow>> {
+    Ok(Json(state.member()?.tokens.rows()))
+}
+
+async fn create(State(state): State<ApiState>, _: Owner, Body(request): Body<TokenRequest>) -> Answer<TokenAnswer> {
+    Ok(Json(TokenAnswer { token: state.member()?.tokens.create(request)? }))
+}
+
+async fn revoke(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+    state.member()?.tokens.revoke(name)?;
+    Ok(Json(Accepted {}))
+}
+
+impl From<TokenError> for ApiError {
+    fn from(error: TokenError) -> Self {
+        match error {
+            TokenError::Unknown => Self::not_found(sentence(&error)),
+            TokenError::Taken(_) | TokenError::TooMany => Self::conflict(sentence(&error)),
+            TokenError::Limit { .. } => Self::refused(sentence(&error)),
+            TokenError::Randomness(_) | TokenError::File(_) => Self::internal(&error),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Attached programs take work and answer it.
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::routing::post;
+use axum::{Json, Router};
+use mesh30k_api::work::{Accepted, Beat, DoneRequest, FailRequest, Job};
+use mesh30k_core::attached::{LeaseId, OUTPUT_BYTES_MAX, WorkError};
+
+use super::bearer::{Working, token};
+use super::extract::{Body, Params, Segment, Wait};
+use super::problem::ApiError;
+use super::state::ApiState;
+use crate::attached::one_line;
+
+pub(super) fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/work/next", post(next))
+        .route("/v1/work/{lease}/beat", post(beat))
+        .route("/v1/work/{lease}/done", post(done))
+        .route("/v1/work/{lease}/fail", post(fail))
+}
+
+/// A body is read and left aside: until then the server would not notice that the connection breaks.
+async fn next(
+    State(state): State<ApiState>,
+    _: Working,
+    headers: HeaderMap,
+    Params(wait): Params<Wait>,
+    _body: axum::body::Bytes,
+) -> Result<Json<Option<Job>>, ApiError> {
+    Ok(Json(state.member()?.attached.next(token(&headers), wait.duration()).await?))
+}
+
+async fn beat(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(beat): Body<Beat>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.beat(agent, lease, &beat.log)?;
+    Ok(Json(Accepted {}))
+}
+
+async fn done(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(DoneRequest { output, usage }): Body<DoneRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    let attached = &state.member()?.attached;
+    if output.len() > OUTPUT_BYTES_MAX {
+        let reason = format!("the output has {} bytes, at most {OUTPUT_BYTES_MAX} are taken", output.len());
+        attached.finish(agent, lease, Err(WorkError::Failed { reason: reason.clone(), retry: false }))?;
+        return Err(ApiError::too_large(reason));
+    }
+    attached.finish(agent, lease, Ok((output, usage)))?;
+    Ok(Json(Accepted {}))
+}
+
+async fn fail(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(FailRequest { reason, retry }): Body<FailRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.finish(agent, lease, Err(WorkError::Failed { reason: one_line(&reason), retry }))?;
+    Ok(Json(Accepted {}))
+}
+
+impl From<WorkError> for ApiError {
+    fn from(error: WorkError) -> Self {
+        match error {
+            WorkError::Absent | WorkError::Busy | WorkError::Lost => Self::unavailable(error.to_string()),
+            WorkError::Failed { reason, .. } => Self::refused(reason),
+            WorkError::NoLease => Self::conflict(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Small files that only the node's owner may read, replaced whole.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A file of agents or tokens that can't be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{path} can't be {action}")]
+pub struct FileError {
+    path: PathBuf,
+    action: &'static str,
+    #[source]
+    source: io::Error,
+}
+
+/// What a file holds; the default where there is none.
+pub(super) fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
+    let read = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+    };
+    read.map_err(|source| FileError { path: path.to_owned(), action: "read (mend or remove it)", source })
+}
+
+/// On disk when it returns; a process that is killed leaves the old file or the new one.
+pub(super) fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
+    let (draft, folder) = (path.with_extension("part"), path.parent().unwrap_or(path));
+    let write = || {
+        fs::create_dir_all(folder)?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
+        file.write_all(&serde_json::to_vec_pretty(value)?)?;
+        file.sync_all()?;
+        fs::rename(&draft, path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(|source| FileError { path: path.to_owned(), action: "written", source })
+}
