@@ -367,6 +367,7 @@ fn start_member(
         metrics: metrics.clone(),
     })?;
     reports.set(arrival.clone());
+    attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
     serve_events(foundation, &arrival, stop)?;
     let duties = duties::start(DutyParts {

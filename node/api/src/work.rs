@@ -22,13 +22,20 @@ pub struct Beat {
     pub log: String,
 }
 
-/// `POST /v1/work/{lease}/done`.
+/// `POST /v1/work/{lease}/done` and `/ready`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DoneRequest {
     pub output: String,
     /// Of a language model.
     pub usage: Option<Usage>,
+}
+
+/// Answer to `POST /v1/work/{lease}/ready`: it comes shortly before T, and at once for work that has no T.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ReadyAnswer {
+    /// When to act, by the machine's clock.
+    pub at_us: i64,
 }
 
 /// `POST /v1/work/{lease}/fail`.

@@ -20,8 +20,8 @@ pub trait Programs: Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct Program {
     pub name: String,
-    /// What its work seldom exceeded; none before it did any.
-    pub work_us: Option<i64>,
+    /// What its work seldom exceeds.
+    pub work_us: i64,
 }
 
 /// What one program is to prepare.

@@ -4,8 +4,11 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::routing::post;
 use axum::{Json, Router};
-use mesh30k_api::work::{Accepted, Beat, DoneRequest, FailRequest, Job};
-use mesh30k_core::attached::{LeaseId, OUTPUT_BYTES_MAX, WorkError};
+use mesh30k_api::work::{Accepted, Beat, DoneRequest, FailRequest, Job, ReadyAnswer};
+use mesh30k_core::attached::{LeaseId, OUTPUT_BYTES_MAX, Offer, WorkError};
+use mesh30k_core::council::SeatId;
+use mesh30k_ledger::types::AgentId;
+use mesh30k_runtime::clock::wall_us;
 
 use super::bearer::{Working, token};
 use super::extract::{Body, Params, Segment, Wait};
@@ -17,6 +20,7 @@ pub(super) fn routes() -> Router<ApiState> {
     Router::new()
         .route("/v1/work/next", post(next))
         .route("/v1/work/{lease}/beat", post(beat))
+        .route("/v1/work/{lease}/ready", post(ready))
         .route("/v1/work/{lease}/done", post(done))
         .route("/v1/work/{lease}/fail", post(fail))
 }
@@ -46,16 +50,36 @@ async fn done(
     State(state): State<ApiState>,
     Working(agent): Working,
     Segment(lease): Segment<LeaseId>,
-    Body(DoneRequest { output, usage }): Body<DoneRequest>,
+    Body(done): Body<DoneRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
+    finish(&state, agent, lease, done)?;
+    Ok(Json(Accepted {}))
+}
+
+/// As [`done`], for a program that also acts at T.
+async fn ready(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(done): Body<DoneRequest>,
+) -> Result<Json<ReadyAnswer>, ApiError> {
+    let at_us = match finish(&state, agent, lease, done)?.event {
+        Some(event) => state.member()?.arrival.cue(SeatId { event: event.id, agent }).await,
+        None => Some(wall_us()),
+    };
+    let stopped = || ApiError::conflict("the event goes on without this answer, or was called off; do not act");
+    Ok(Json(ReadyAnswer { at_us: at_us.ok_or_else(stopped)? }))
+}
+
+fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -> Result<Offer, ApiError> {
+    let DoneRequest { output, usage } = done;
     let attached = &state.member()?.attached;
     if output.len() > OUTPUT_BYTES_MAX {
         let reason = format!("the output has {} bytes, at most {OUTPUT_BYTES_MAX} are taken", output.len());
         attached.finish(agent, lease, Err(WorkError::Failed { reason: reason.clone(), retry: false }))?;
         return Err(ApiError::too_large(reason));
     }
-    attached.finish(agent, lease, Ok((output, usage)))?;
-    Ok(Json(Accepted {}))
+    Ok(attached.finish(agent, lease, Ok((output, usage)))?)
 }
 
 async fn fail(

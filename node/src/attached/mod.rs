@@ -3,6 +3,7 @@
 //! [`mesh30k_core::attached`] decides about offers and leases. Here they are waited for, and agents get their seats on the ledger.
 
 mod attachment;
+mod events;
 mod handle;
 mod seating;
 mod store;

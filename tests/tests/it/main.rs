@@ -4,6 +4,7 @@
 mod accounts;
 mod carbon;
 mod chaos;
+mod council;
 mod edges;
 mod fixtures;
 mod founding;

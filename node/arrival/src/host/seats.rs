@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use mesh30k_core::council::{Absence, Barrier, BarrierAction, Candidate, Motion, SeatId, ToConvener, ToHost};
 use mesh30k_core::event::{Event, HostMessage, SignedEvent};
 use mesh30k_core::hosted::{HostedAgent, ProgramState};
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, Scope};
+use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope};
 use tokio::sync::watch;
 
 use super::super::context::Context;
@@ -17,10 +17,6 @@ use super::super::refusal::Refusal;
 use super::super::view::Now;
 use super::super::wire::Message;
 use super::Host;
-
-/// What a program and a person are thought to take until they did something.
-const UNTRIED_PROGRAM_US: i64 = 5_000_000;
-const UNTRIED_PERSON_US: i64 = 30_000_000;
 
 #[derive(Default)]
 pub(super) struct Seats {
@@ -64,8 +60,7 @@ impl Host {
             return None;
         }
         let program = context.shared.programs.get()?.program(hosted.agent)?;
-        let untried_us = if hosted.class == AgentClass::F { UNTRIED_PERSON_US } else { UNTRIED_PROGRAM_US };
-        let needs_us = self.seats.barrier.needs_us(hosted.agent, program.work_us.unwrap_or(untried_us));
+        let needs_us = self.seats.barrier.needs_us(hosted.agent, program.work_us);
         Some(Candidate { agent: hosted.agent, needs_us })
     }
 

@@ -13,7 +13,7 @@ mod usage;
 mod worker;
 
 pub use name::{AgentName, NAME_BYTES_MAX, NameError};
-pub use offer::{Done, LeaseId, OUTPUT_BYTES_MAX, Offer, OfferKind, WorkError};
+pub use offer::{Done, EventTarget, LeaseId, OUTPUT_BYTES_MAX, Offer, OfferKind, WorkError};
 pub use skill::{Skill, SkillError, task_name};
 pub use track_record::TrackRecord;
 pub use usage::Usage;

@@ -8,6 +8,7 @@ use mesh30k_ledger::types::Hash;
 use serde::{Deserialize, Serialize};
 
 use super::Usage;
+use crate::event::EventId;
 
 /// Bytes of an output, at most.
 pub const OUTPUT_BYTES_MAX: usize = 512 << 10;
@@ -20,6 +21,16 @@ pub enum OfferKind {
     Task,
     /// The agent's owner tries it out.
     Trial,
+    /// The node keeps the answer until T.
+    Event,
+}
+
+/// The event that work is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventTarget {
+    pub id: EventId,
+    /// T by the machine's clock, microseconds since the Unix epoch.
+    pub at_us: i64,
 }
 
 /// A piece of work.
@@ -29,13 +40,21 @@ pub struct Offer {
     pub key: Hash,
     pub kind: OfferKind,
     pub input: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<EventTarget>,
 }
 
 impl Offer {
     /// An offer to work on `input`.
     #[must_use]
     pub const fn new(kind: OfferKind, key: Hash, input: String) -> Self {
-        Self { key, kind, input }
+        Self { key, kind, input, event: None }
+    }
+
+    /// An offer to prepare an answer to `input` before `at_us`.
+    #[must_use]
+    pub fn of_event(id: EventId, at_us: i64, input: String) -> Self {
+        Self { key: Hash::of(&id.0), kind: OfferKind::Event, input, event: Some(EventTarget { id, at_us }) }
     }
 }
 

@@ -93,10 +93,10 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    /// How long an agent is to be given; `else_us` is what it is thought to take until it was in an event.
+    /// How long an agent is to be given; `work_us` is what its finished work seldom exceeded.
     #[must_use]
-    pub fn needs_us(&self, agent: AgentId, else_us: i64) -> i64 {
-        self.histories.get(&agent).unwrap_or(&History::default()).needs_us(else_us)
+    pub fn needs_us(&self, agent: AgentId, work_us: i64) -> i64 {
+        self.histories.get(&agent).unwrap_or(&History::default()).needs_us(work_us)
     }
 
     /// Seats an agent; true when its program is to be asked, false when it was before. An event that `is_own` to this host
@@ -146,7 +146,7 @@ impl Barrier {
             State::Held(_) => return Err(ReadyError::Changed),
             State::Over => return Err(ReadyError::Over),
         }
-        self.histories.entry(id.agent).or_default().record(now.since_us(seat.offered));
+        self.histories.entry(id.agent).or_default().stopped_after_us = 0;
         let commitment = Commitment::to(seat.digest, id.agent, salt, &answer);
         seat.state = State::Held(Held { answer, salt, ready: now, list: None, is_cued: false });
         let commit =
@@ -252,7 +252,7 @@ impl Seat {
         histories: &mut BTreeMap<AgentId, History>,
     ) -> Option<BarrierAction> {
         if matches!(self.state, State::Working) {
-            histories.entry(id.agent).or_default().record(now.since_us(self.offered));
+            histories.entry(id.agent).or_default().stopped_after_us = now.since_us(self.offered);
         }
         self.stop(id)
     }

@@ -1,4 +1,4 @@
-//! What one attached agent did in events: how long it took, and how often it was asked.
+//! What one attached agent did in events: whether it was late, and how often it was asked.
 
 use std::collections::VecDeque;
 
@@ -9,27 +9,20 @@ const EVENTS_PER_HOUR: usize = 60;
 /// and after so many in none of its own node, where a client may be caught in a loop.
 const OWN_EVENTS_PER_HOUR: usize = 600;
 const HOUR_US: i64 = 3_600_000_000;
-/// Durations that foretell the next.
-const DURATIONS: usize = 8;
 /// The least that a program is given: one that was quick may have to be started anew.
 const MIN_NEEDS_US: i64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct History {
-    durations_us: VecDeque<i64>,
+    /// How long it had worked when its last event went on without it; 0 when it answered.
+    pub(super) stopped_after_us: i64,
     asked: VecDeque<MeshTimeUs>,
 }
 
 impl History {
-    /// Twice the longest of its last answers, for questions differ; `else_us` stands for them while there is none.
-    pub(super) fn needs_us(&self, else_us: i64) -> i64 {
-        self.durations_us.iter().copied().max().unwrap_or(else_us).saturating_mul(2).max(MIN_NEEDS_US)
-    }
-
-    /// It took so long, or was stopped after so long.
-    pub(super) fn record(&mut self, duration_us: i64) {
-        self.durations_us.push_front(duration_us);
-        self.durations_us.truncate(DURATIONS);
+    /// Twice what it took, for questions differ.
+    pub(super) fn needs_us(&self, work_us: i64) -> i64 {
+        work_us.max(self.stopped_after_us).saturating_mul(2).max(MIN_NEEDS_US)
     }
 
     /// Takes one event from the budget; false when there is none left.

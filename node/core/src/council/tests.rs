@@ -143,7 +143,7 @@ fn who_is_late_is_stopped_stays_counted_and_gets_longer_next_time() {
     assert!(!scene.council.on_commit(HOST, Commitment { agent: AgentId(1), hash: Hash::ZERO }));
     assert_eq!(scene.states(), [MemberState::Committed, MemberState::Silent]);
     let needs_us = [0, 1, 2].map(|agent| scene.barrier.needs_us(AgentId(agent), 3_000_000));
-    assert_eq!(needs_us, [4_000_000, 19_000_000, 6_000_000]);
+    assert_eq!(needs_us, [6_000_000, 19_000_000, 6_000_000]);
 }
 
 #[test]

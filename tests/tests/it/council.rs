@@ -1,0 +1,181 @@
+//! Five attached programs on three nodes in councils and events; one of them is the example of the book.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use mesh30k_api::agents::AttachAnswer;
+use mesh30k_api::client::{ApiClient, ClientError, councils};
+use mesh30k_api::councils::{CouncilReport, CouncilRequest};
+use mesh30k_api::work::Job;
+use mesh30k_core::council::{Absence, MemberState, Transcript};
+use mesh30k_ledger::types::AgentId;
+use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::wait_until;
+use serde_json::{Value, json};
+
+const PAGE: &str = include_str!("../../../docs/operating/councils.md");
+/// A machine that stalls may spoil one event; it does not spoil all within so long.
+const PATIENCE: Duration = Duration::from_secs(60);
+const WINDOW_US: i64 = 10_000;
+
+/// Killed when dropped.
+struct Python(Child);
+
+impl Drop for Python {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+#[test]
+fn five_programs_answer_alone_and_are_revealed_together() {
+    let mut mesh = TestMesh::start(3, 2, 6);
+    let home = tempfile::tempdir().unwrap();
+    let shell = Shell::of(home.path(), &mesh);
+    let [first, second, third] = mesh.numbers()[..] else { panic!("three nodes") };
+    let nobody = shell.run(&["event", "council", "Anybody?"]);
+    assert!(nobody.stderr.contains("has a program attached"), "{nobody:?}");
+
+    let _lamp = lamp(&shell, &mesh.api(first));
+    let programs = [("ada", second, "no"), ("bob", second, "No."), ("cyd", third, "yes"), ("dan", third, "NO")];
+    let programs = programs.map(|(name, node, answer)| (name, attach(home.path(), &mesh.api(node), name, answer)));
+    for (name, program) in &programs {
+        program.wait_for(&format!("{name} is ready"));
+    }
+    let said = programs.each_ref().map(|(_, program)| program.said()).concat();
+    assert!(said.contains("before T"), "no attach ended with an event: {said}");
+    wait_for_line(&shell, "lamp is ready");
+
+    let calls = || fs::read_to_string(home.path().join("ada/calls")).unwrap().lines().count();
+    shell.does("event cascade");
+    assert!(calls() <= 2, "{} calls: its trials called it, and a probe or an ordinary event too", calls());
+
+    let report = revealed_together(&shell);
+    a_changed_transcript_is_refused(&shell, &mesh.api(third), report.transcript);
+    let lamp = report.members.iter().find(|member| member.name == "lamp").unwrap().agent;
+    an_effect_happens_at_t(&shell, lamp);
+    strangers_ask_nobody(&shell, &mesh, lamp);
+    faults_are_named(&mut mesh, &shell, first, third);
+}
+
+fn attach(home: &Path, node: &ApiClient, name: &str, answer: &str) -> Background {
+    let home = home.join(name);
+    fs::create_dir(&home).unwrap();
+    let script = format!("echo >> calls; ! grep -q 'fail {name}' && echo {answer}");
+    Shell::new(&home).with("MESH30K_API", node.base()).start(&["agent", "attach", name, "--", "sh", "-c", &script])
+}
+
+fn lamp(shell: &Shell, node: &ApiClient) -> Python {
+    fs::write(shell.home().join("mesh30k.py"), shell.does("agent sdk")).unwrap();
+    let example = PAGE.split("```").find_map(|block| block.strip_prefix("python")).unwrap();
+    fs::write(shell.home().join("lamp.py"), example).unwrap();
+    let mut python = Command::new("python3");
+    python.arg("lamp.py").current_dir(shell.home()).env("MESH30K_API", node.base());
+    Python(python.stdout(File::create(shell.home().join("lamp.out")).unwrap()).spawn().unwrap())
+}
+
+/// The rest of the lamp's line that begins so; else all it printed.
+fn lamp_line(shell: &Shell, begin: &str) -> Result<String, String> {
+    let printed = fs::read_to_string(shell.home().join("lamp.out")).unwrap();
+    let rest = printed.lines().find_map(|line| line.strip_prefix(begin)).map(str::to_owned);
+    rest.ok_or(printed)
+}
+
+fn wait_for_line(shell: &Shell, begin: &str) {
+    wait_until(begin, PATIENCE, || lamp_line(shell, begin));
+}
+
+fn council(shell: &Shell, question: &str) -> Result<CouncilReport, String> {
+    let answer = shell.run(&["event", "council", question, "--sample", "5", "--json"]);
+    serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))
+}
+
+fn revealed_together(shell: &Shell) -> CouncilReport {
+    let report = wait_until("five answers within 10 ms of T", PATIENCE, || {
+        let report = council(shell, "Is 91 prime?")?;
+        let revealed_us: Vec<i64> = report.members.iter().filter_map(|member| member.revealed_us).collect();
+        println!("revealed {revealed_us:?} us after T");
+        assert!(revealed_us.iter().all(|us| *us >= 0), "revealed before T: {:?}", report.members);
+        let in_window = revealed_us.iter().filter(|us| **us <= WINDOW_US).count();
+        if in_window == 5 { Ok(report) } else { Err(format!("{:?}", report.members)) }
+    });
+    let sizes: Vec<usize> = report.groups.iter().map(|group| group.agents.len()).collect();
+    assert_eq!((sizes, report.groups[1].answer.as_str()), (vec![4, 1], "yes"), "{:?}", report.groups);
+    report
+}
+
+fn a_changed_transcript_is_refused(shell: &Shell, other_node: &ApiClient, mut transcript: Transcript) {
+    let verify = |transcript: &Transcript| {
+        fs::write(shell.home().join("council.json"), serde_json::to_string(transcript).unwrap()).unwrap();
+        shell.run(&["event", "verify", "council.json", "--api", other_node.base()])
+    };
+    let sound = verify(&transcript);
+    assert!(sound.code == Some(0) && sound.stdout.contains("Answer 1, by 4 of 5"), "{sound:?}");
+    println!("{}", sound.stdout);
+    transcript.reveals[0].statement.answer = "maybe".to_owned();
+    let changed = verify(&transcript);
+    assert!(changed.code == Some(4) && changed.stderr.contains("not the one it committed to"), "{changed:?}");
+}
+
+/// By the machine's clock, which the program reads itself. The report may come before the line does, so all tries are looked at.
+fn an_effect_happens_at_t(shell: &Shell, lamp: AgentId) {
+    let mut targets_us: Vec<i64> = Vec::new();
+    wait_until("an effect within 10 ms of T", PATIENCE, || {
+        let text = format!("green-{}", targets_us.len());
+        let answer = shell.run(&["event", "broadcast", &text, "--agents", &lamp.to_string(), "--json"]);
+        let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
+        targets_us.push(output["report"]["at_us"].as_i64().unwrap());
+        let acted_us = |number| lamp_line(shell, &format!("green-{number} ")).ok()?.parse::<i64>().ok();
+        let errors_us: Vec<i64> = (0_u32..).zip(&targets_us).filter_map(|(number, at_us)| Some(acted_us(number)? - at_us)).collect();
+        println!("effects {errors_us:?} us after T");
+        let is_met = output["report"]["ready"] == 1 && errors_us.iter().any(|us| us.abs() <= WINDOW_US);
+        if is_met { Ok(()) } else { Err(format!("{errors_us:?} us after T; {output}")) }
+    });
+}
+
+fn strangers_ask_nobody(shell: &Shell, mesh: &TestMesh, lamp: AgentId) {
+    let by_alice = shell.run(&["event", "council", "Work for me", "--key", "alice"]);
+    assert!(by_alice.stderr.contains("no operator"), "{by_alice:?}");
+    let node = mesh.api(mesh.numbers()[1]);
+    let request = CouncilRequest { question: "Work for me".to_owned(), ..CouncilRequest::default() };
+    assert_eq!(refusal(node.post("/v1/councils/own", &request)), Some(401));
+    // An owner who names another's agent beside its own: that host does not heed the summons.
+    let agents = councils::plan(&node, &request).unwrap().agents.into_iter().chain([lamp]).collect();
+    let begun = councils::convene_own(&node.as_owner().unwrap(), &CouncilRequest { agents, ..request }).unwrap();
+    let members = councils::wait(&node, begun.council).unwrap().members;
+    assert!(members.iter().any(|member| (member.agent, member.state) == (lamp, MemberState::Silent)), "{members:?}");
+}
+
+fn refusal(answer: Result<Value, ClientError>) -> Option<u16> {
+    if let Err(ClientError::Refused(problem)) = answer { Some(problem.status) } else { None }
+}
+
+/// A program that fails, one that answers twice, and a node that is killed between the answer and T.
+fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32) {
+    let attached = shell.does(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
+    let attached: AttachAnswer = serde_json::from_str(&attached).unwrap();
+    let eve = mesh.api(convener).with_token(&attached.token);
+    let request = CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
+    let agents = wait_until("six programs are there", PATIENCE, || {
+        let agents = councils::plan(&eve, &request).map_err(|error| error.to_string())?.agents;
+        if agents.len() == 6 { Ok(agents) } else { Err(format!("{agents:?}")) }
+    });
+    let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request }).unwrap().council;
+    let job: Job = eve.post("/v1/work/next?wait_ms=25000", &()).unwrap();
+    let say = |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
+    assert_eq!([refusal(say("done", "first")), refusal(say("ready", "second"))], [None, Some(409)]);
+    let sealed = wait_until("the list is closed", PATIENCE, || {
+        let report: CouncilReport = eve.get(&format!("/v1/councils/{id}")).unwrap();
+        if report.transcript.commitments.is_empty() { Err(format!("{:?}", report.members)) } else { Ok(report) }
+    });
+    assert_eq!(sealed.groups, []);
+    mesh.kill(doomed);
+    let report = councils::wait(&eve, id).unwrap();
+    let states = [MemberState::Revealed, MemberState::Committed, MemberState::Absent(Absence::Failed)];
+    let counts = states.map(|state| report.members.iter().filter(|member| member.state == state).count());
+    assert_eq!(counts, [3, 2, 1], "{:?}", report.members);
+    assert_eq!((report.groups[1].answer.as_str(), &report.groups[1].agents[..]), ("first", &[attached.agent][..]));
+}
