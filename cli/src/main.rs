@@ -58,6 +58,12 @@ enum Command {
     /// Found a public network, and keep its file fresh.
     #[command(subcommand)]
     Network(cmd::network::Network),
+    /// Bring a program, a model or a person into the mesh.
+    #[command(subcommand)]
+    Agent(cmd::agent::Agent),
+    /// Let a program spend from the node's account, up to a limit.
+    #[command(subcommand)]
+    Token(cmd::token::Token),
     /// Look at the mesh.
     #[command(subcommand)]
     Mesh(cmd::mesh::Mesh),
@@ -117,6 +123,8 @@ fn main() -> std::process::ExitCode {
         Command::Key(command) => command.run(&session),
         Command::Testnet(command) => command.run(&session),
         Command::Network(command) => command.run(&session),
+        Command::Agent(command) => command.run(&session),
+        Command::Token(command) => command.run(&session),
         Command::Mesh(command) => command.run(&session),
         Command::Event(command) => command.run(&session),
         Command::Ledger(command) => command.run(&session),

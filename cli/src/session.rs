@@ -40,6 +40,7 @@ pub(crate) struct SessionArgs {
 }
 
 /// The flags with what the running local testnet adds to them.
+#[derive(Clone)]
 pub(crate) struct Session {
     args: SessionArgs,
     testnet: Option<running::RunningTestnet>,

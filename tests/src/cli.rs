@@ -111,8 +111,19 @@ impl Shell {
         Background { child: self.spawn(arguments, &out, &err), out, err }
     }
 
+    /// Starts lines of shell in a terminal called `name`, with `mesh30k` on the path. Signals reach what is begun with `exec`.
+    #[must_use]
+    pub fn paste(&self, name: &str, lines: &str) -> Background {
+        let (out, err) = (self.home.join(format!("{name}.stdout")), self.home.join(format!("{name}.stderr")));
+        let script = format!("PATH='{}':$PATH\n{lines}", self.program.with_file_name("").display());
+        Background { child: self.spawn_as(Command::new("sh"), &["-ec", &script], &out, &err), out, err }
+    }
+
     fn spawn(&self, arguments: &[&str], out: &Path, err: &Path) -> Child {
-        let mut command = Command::new(&self.program);
+        self.spawn_as(Command::new(&self.program), arguments, out, err)
+    }
+
+    fn spawn_as(&self, mut command: Command, arguments: &[&str], out: &Path, err: &Path) -> Child {
         let file = |path: &Path| File::create(path).expect("a file for the command's output");
         command.args(arguments).stdin(Stdio::null()).stdout(file(out)).stderr(file(err)).current_dir(&self.home);
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_")) {
@@ -160,10 +171,19 @@ impl Background {
     /// # Panics
     /// When it does not end.
     #[track_caller]
-    pub fn interrupt(mut self) -> Answer {
+    pub fn interrupt(self) -> Answer {
         self.signal(Signal::INT);
+        self.ended()
+    }
+
+    /// Waits for its end.
+    ///
+    /// # Panics
+    /// When it does not end.
+    #[track_caller]
+    pub fn ended(mut self) -> Answer {
         let ended = || self.child.try_wait().expect("own child").ok_or_else(|| read(&self.err));
-        let code = wait_until("it ends on Ctrl-C", COMMAND_MAX, ended).code();
+        let code = wait_until("it ends", COMMAND_MAX, ended).code();
         Answer { code, stdout: read(&self.out), stderr: read(&self.err) }
     }
 }

@@ -180,7 +180,10 @@ fn find(session: &Session, order: &FindOrder) -> Result<()> {
             (row.reliability_ppm / 1_000).to_string(),
             Uftns(row.price_uftns).to_string(),
             row.region.to_string(),
-            row.capabilities.join(","),
+            match row.name.zip(row.capabilities.first()) {
+                Some((name, skill)) => format!("{skill} as {name}"),
+                None => row.capabilities.join(","),
+            },
         ]
     });
     let headings = ["agent", "class", "cluster", "node", "score", "Z ms", "reliable ‰", "price", "region", "can"];

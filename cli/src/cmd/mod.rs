@@ -1,5 +1,6 @@
 //! One noun a file.
 
+pub(crate) mod agent;
 pub(crate) mod carbon;
 pub(crate) mod contribution;
 pub(crate) mod doctor;
@@ -19,3 +20,4 @@ pub(crate) mod recover;
 pub(crate) mod stake;
 pub(crate) mod task;
 pub(crate) mod testnet;
+pub(crate) mod token;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
+use mesh30k_api::client::operations::{FindOrder, find};
 use mesh30k_api::client::tasks::{self, Module, Progress, TaskOrder, TaskResult};
 use mesh30k_api::modules::builtins;
 use mesh30k_execution::{CarbonAggregate, HostFunction, TaskEngine as _, WasmiEngine};
@@ -27,12 +28,13 @@ const CARBON_AGGREGATE: &str = "carbon_aggregate";
 /// Largest table that is read for it.
 const TABLE_BYTES_MAX: u64 = 1 << 30;
 /// Bytes of an output shown as text, at most.
-const SHOWN_BYTES_MAX: usize = 2_000;
+const SHOWN_BYTES_MAX: usize = 16_000;
 
 /// What a module must look like stands where people look who have one.
 const MODULE_HELP: &str = "\
 Examples:
   mesh30k task run hello --key alice
+  mesh30k task run infer --text \"Why is the sky blue?\" --key alice
   mesh30k task run carbon_aggregate --input hours.csv --parts 20 --key bob
 
 A module of your own is core WebAssembly without WASI, SIMD or threads, at most 1 MiB, and exports
@@ -47,7 +49,7 @@ Rust: crate-type cdylib, --target wasm32-unknown-unknown; C: clang --target=wasm
 /// Have work done, and pay for it.
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// Run a WebAssembly module on agents of the mesh: escrow, dispatch, receipts, payment.
+    /// Have a WebAssembly module run, or an attached agent answer: escrow, dispatch, receipts, payment.
     #[command(after_help = MODULE_HELP)]
     Run {
         #[command(flatten)]
@@ -86,14 +88,24 @@ pub(crate) enum Task {
     },
 }
 
-/// What is to be done, and for how much.
+/// What is to be done.
 #[derive(Args)]
-pub(crate) struct TaskArgs {
-    /// A .wasm file, or the name of a module that ships with the node: hello, carbon_aggregate.
-    module: String,
+pub(crate) struct What {
+    /// A .wasm file, a shipped module (hello, carbon_aggregate), the name of an attached agent, or a skill (run, infer, review).
+    pub(super) module: String,
     /// Its input; empty when none is given.
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
+    /// Its input, in the place of a file.
+    #[arg(long, conflicts_with = "input")]
+    text: Option<String>,
+}
+
+/// What is to be done, and for how much.
+#[derive(Args)]
+pub(crate) struct TaskArgs {
+    #[command(flatten)]
+    what: What,
     /// Cut a CSV into so many parts by lines (each keeps the header) for as many agents.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4_096))]
     parts: u32,
@@ -109,12 +121,12 @@ pub(crate) struct TaskArgs {
 }
 
 impl TaskArgs {
-    fn order(&self) -> Result<TaskOrder> {
+    fn order(&self, session: &Session) -> Result<TaskOrder> {
         Ok(TaskOrder {
             amount_per_part: self.amount,
             reserve_per_part: self.reserve,
             purpose: self.purpose,
-            ..read_order(&self.module, self.input.as_deref(), self.parts)?
+            ..read_order(session, &self.what, self.parts)?
         })
     }
 }
@@ -123,13 +135,13 @@ impl Task {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::Run { task, output, key } => {
-                let order = task.order()?;
+                let order = task.order(session)?;
                 let quiet = session.wants_json();
                 let result = tasks::run(&session.wallet(&key)?, &order, &|progress| tell(quiet, progress))?;
                 if let Some(dir) = output {
                     write_outputs(&dir, &result)?;
                 }
-                print(session, &task.module, &result)
+                print(session, &task.what.module, &result)
             }
             Self::Open(args) => steps::open(session, &args),
             Self::Work(args) => steps::work(session, &args),
@@ -140,8 +152,12 @@ impl Task {
 }
 
 /// The task that a module and an input make, checked as far as can be before anything is paid.
-pub(super) fn read_order(module: &str, input: Option<&Path>, parts: u32) -> Result<TaskOrder> {
-    let order = TaskOrder::new(read_module(module)?, read_inputs(module, input, parts)?);
+pub(super) fn read_order(session: &Session, what: &What, parts: u32) -> Result<TaskOrder> {
+    let module = what.module.as_str();
+    let order = TaskOrder::new(read_module(session, module)?, read_inputs(what, parts)?);
+    if order.module.skill().is_some() && order.inputs.iter().any(|input| std::str::from_utf8(input).is_err()) {
+        return Err(UsageError("attached agents take UTF-8 text, and this input is none".to_owned()).into());
+    }
     let module_bytes = if let Module::Bytes(bytes) = &order.module { bytes.len() } else { module.len() };
     let largest = order.inputs.iter().map(Vec::len).max().unwrap_or(0);
     let bytes = module_bytes.saturating_add(largest);
@@ -155,13 +171,31 @@ pub(super) fn read_order(module: &str, input: Option<&Path>, parts: u32) -> Resu
     Ok(order)
 }
 
-fn read_module(name: &str) -> Result<Module> {
+/// Work for attached agents, if the word is a skill or what one of them is called.
+fn attached(session: &Session, word: &str) -> Result<Option<Module>> {
+    if let Ok(skill) = word.parse() {
+        return Ok(Some(Module::Skill { skill, name: None }));
+    }
+    let Some(name) = word.parse().ok().filter(|_| !word.ends_with(".wasm")) else { return Ok(None) };
+    let (capabilities, state) = (vec!["attached".to_owned()], Some("any".to_owned()));
+    let found = find(&session.client()?, &FindOrder { capabilities, state, n: Some(10_000), ..FindOrder::default() })?;
+    let mut can = found.iter().filter(|row| row.name == Some(name)).flat_map(|row| &row.capabilities);
+    Ok(can.find_map(|word| word.parse().ok()).map(|skill| Module::Skill { skill, name: Some(name) }))
+}
+
+fn read_module(session: &Session, name: &str) -> Result<Module> {
     if builtins().iter().any(|module| module.name == name) {
         return Ok(Module::Named(name.to_owned()));
     }
-    if !Path::new(name).exists() {
+    if !Path::new(name).exists() || Path::new(name).is_dir() {
+        if let Some(module) = attached(session, name)? {
+            return Ok(module);
+        }
         let known: Vec<&str> = builtins().iter().map(|module| module.name).collect();
-        let text = format!("`{name}` is no file and no shipped module; shipped are {}", known.join(", "));
+        let text = format!(
+            "`{name}` is no file, no shipped module ({}), no skill (run, infer, review) and no attached agent",
+            known.join(", ")
+        );
         return Err(UsageError(text).into());
     }
     let bytes = fs::read(name).with_context(|| format!("reading {name}"))?;
@@ -174,10 +208,10 @@ fn read_module(name: &str) -> Result<Module> {
     Ok(Module::Bytes(bytes))
 }
 
-fn read_inputs(module: &str, path: Option<&Path>, parts: u32) -> Result<Vec<Vec<u8>>> {
-    let Some(path) = path else {
-        // Without an input there is nothing to split: every part gets the same nothing.
-        return Ok(vec![Vec::new(); parts as usize]);
+fn read_inputs(What { module, input, text }: &What, parts: u32) -> Result<Vec<Vec<u8>>> {
+    let Some(path) = input else {
+        // Without a file there is nothing to split: every part gets the same.
+        return Ok(vec![text.clone().unwrap_or_default().into_bytes(); parts as usize]);
     };
     let bytes = if module == CARBON_AGGREGATE {
         let table = carbon_table(&read_text(path, TABLE_BYTES_MAX)?);
@@ -271,6 +305,10 @@ fn print_output(module: &str, result: &TaskResult) -> Result<()> {
     }
     for part in &result.parts {
         match std::str::from_utf8(&part.output) {
+            Ok(text) if text.len() <= SHOWN_BYTES_MAX && text.contains('\n') => {
+                line(format!("part {}:", part.part));
+                text.lines().for_each(|text| line(format!("  {text}")));
+            }
             Ok(text) if text.len() <= SHOWN_BYTES_MAX => line(format!("part {}: {text}", part.part)),
             _ => line(format!("part {}: {} bytes; keep them with --output DIR", part.part, part.output.len())),
         }

@@ -1,7 +1,5 @@
 //! `mesh30k event delegate`: a task to the best agent for it.
 
-use std::path::PathBuf;
-
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::client::operations;
@@ -18,11 +16,8 @@ use crate::session::Session;
 /// The task, and who may do it.
 #[derive(Args)]
 pub(crate) struct Delegate {
-    /// A .wasm file, or the name of a module that ships with the node: hello, carbon_aggregate.
-    module: String,
-    /// Its input; empty when none is given.
-    #[arg(long, value_name = "FILE")]
-    input: Option<PathBuf>,
+    #[command(flatten)]
+    what: task::What,
     #[command(flatten)]
     wanted: Wanted,
     /// The most the worker is paid, in FTNS.
@@ -48,7 +43,7 @@ impl Delegate {
         let order = TaskOrder {
             amount_per_part: self.amount,
             reserve_per_part: self.reserve,
-            ..task::read_order(&self.module, self.input.as_deref(), 1)?
+            ..task::read_order(session, &self.what, 1)?
         };
         let quiet = session.wants_json();
         let wallet = session.wallet(&self.key)?;
@@ -66,6 +61,6 @@ impl Delegate {
             best.z_us / 1_000,
             percent(best.reliability_ppm)
         ));
-        task::print(session, &self.module, &result)
+        task::print(session, &self.what.module, &result)
     }
 }

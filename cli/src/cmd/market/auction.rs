@@ -82,11 +82,8 @@ pub(crate) enum Auction {
 /// What is asked for.
 #[derive(Args)]
 pub(crate) struct OpenArgs {
-    /// What runs: a .wasm file, or the name of a module that ships with the node.
-    module: String,
-    /// Its input; empty when none is given.
-    #[arg(long, value_name = "FILE")]
-    input: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    what: task::What,
     /// The most that is paid for it, in FTNS; higher bids are not fit.
     #[arg(long)]
     max_price: Uftns,
@@ -138,7 +135,12 @@ impl Auction {
 }
 
 fn open(session: &Session, args: &OpenArgs) -> Result<()> {
-    let order = task::read_order(&args.module, args.input.as_deref(), 1)?;
+    let order = task::read_order(session, &args.what, 1)?;
+    if order.module.skill().is_some() {
+        return Err(
+            UsageError("auctions are for modules; ask attached agents with `mesh30k task run`".to_owned()).into()
+        );
+    }
     let (client, module) = (session.client()?, order.module.hash()?);
     let reserve = match args.reserve {
         Some(reserve) => reserve,

@@ -1,7 +1,5 @@
 //! `mesh30k task open | work`: what `task run` does, one step at a time.
 
-use std::path::PathBuf;
-
 use crate::units;
 use anyhow::Result;
 use clap::Args;
@@ -9,7 +7,7 @@ use mesh30k_api::client::tasks::{self, TaskOrder};
 use mesh30k_api::tasks::DispatchAnswer;
 use mesh30k_ledger::types::{AgentId, EscrowId};
 
-use super::{TaskArgs, print, read_order, tell};
+use super::{TaskArgs, What, print, read_order, tell};
 use crate::exit::UsageError;
 use crate::output::{json, line, table};
 use crate::session::Session;
@@ -35,11 +33,8 @@ pub(crate) struct OpenArgs {
 pub(crate) struct WorkArgs {
     /// The task's escrow, or the order or auction of the same name.
     escrow: EscrowId,
-    /// The module it was opened for.
-    module: String,
-    /// The input it was opened for.
-    #[arg(long, value_name = "FILE")]
-    input: Option<PathBuf>,
+    #[command(flatten)]
+    what: What,
     /// Ask this agent first; of an order or auction, one of whoever is paid for it when none is named.
     #[arg(long)]
     agent: Option<AgentId>,
@@ -52,14 +47,14 @@ pub(crate) struct WorkArgs {
 }
 
 pub(super) fn open(session: &Session, args: &OpenArgs) -> Result<()> {
-    let order = TaskOrder { deadline_ms: args.hours.saturating_mul(3_600_000), ..args.task.order()? };
+    let order = TaskOrder { deadline_ms: args.hours.saturating_mul(3_600_000), ..args.task.order(session)? };
     let escrow = tasks::open(&session.wallet(&args.key)?, &order)?;
     if session.wants_json() {
         return json(&serde_json::json!({ "escrow": escrow }));
     }
     let opened = session.client()?.escrow(&escrow)?;
     line(format!("task opened as {escrow}: {} locked for {} parts", opened.escrow.locked, args.task.parts));
-    line(format!("  have it done: mesh30k task work {escrow} {} --key {}", args.task.module, args.key));
+    line(format!("  have it done: mesh30k task work {escrow} {} --key {}", args.task.what.module, args.key));
     line(format!("  or have the money back: mesh30k task cancel {escrow} --key {}", args.key));
     Ok(())
 }
@@ -72,11 +67,11 @@ pub(super) fn work(session: &Session, args: &WorkArgs) -> Result<()> {
     }
     let order = TaskOrder {
         agent: args.agent.or_else(|| seen.payee.and_then(|payee| payee.agent)),
-        ..read_order(&args.module, args.input.as_deref(), seen.escrow.parts)?
+        ..read_order(session, &args.what, seen.escrow.parts)?
     };
     let module = order.module.hash()?;
     if module != seen.escrow.module {
-        let (found, wanted) = (&args.module, seen.escrow.module);
+        let (found, wanted) = (&args.what.module, seen.escrow.module);
         return Err(UsageError(format!("module `{found}` is {module}, the escrow pays for {wanted}")).into());
     }
     let quiet = session.wants_json();
@@ -87,7 +82,7 @@ pub(super) fn work(session: &Session, args: &WorkArgs) -> Result<()> {
     }
     let wallet = session.wallet(&args.key)?;
     let result = tasks::work(&wallet, &order, args.escrow, &parts, &|progress| tell(quiet, progress))?;
-    print(session, &args.module, &result)
+    print(session, &args.what.module, &result)
 }
 
 fn print_unpaid(session: &Session, escrow: EscrowId, done: &[(u32, DispatchAnswer)]) -> Result<()> {

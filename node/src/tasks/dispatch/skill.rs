@@ -48,6 +48,7 @@ impl Dispatcher {
                 let nobody = DispatchError::NobodyAttached { wanted, amount: escrow.amount_per_part };
                 return Err(last.map_or(nobody, |last| DispatchError::Exhausted { tries: failed.len().max(1), last }));
             }
+            let mut is_somebody_there = false;
             for choice in candidates {
                 let mut is_begun = false;
                 match self.follow(order, call, escrow, choice, &mut is_begun).await {
@@ -55,11 +56,9 @@ impl Dispatcher {
                     Err(Attempt::Refused(refusal)) if !refusal.is_local() => {
                         return Err(DispatchError::Refused(refusal));
                     }
-                    Err(Attempt::Refused(TaskRefusal::Occupied(_) | TaskRefusal::Busy(_))) => somebody_at = monotonic(),
-                    // Work that was never begun costs no try.
-                    Err(attempt @ (Attempt::Refused(TaskRefusal::NotAttached(_)) | Attempt::Unreachable { .. }))
-                        if !is_begun =>
-                    {
+                    Err(Attempt::Refused(TaskRefusal::Occupied(_) | TaskRefusal::Busy(_))) => is_somebody_there = true,
+                    // Who is not there costs no try, and may be back in a moment.
+                    Err(attempt @ (Attempt::Refused(TaskRefusal::NotAttached(_)) | Attempt::Unreachable { .. })) => {
                         last.get_or_insert(attempt);
                     }
                     Err(attempt) => {
@@ -67,9 +66,13 @@ impl Dispatcher {
                         if failed.len() >= TRIES_MAX {
                             return Err(DispatchError::Exhausted { tries: failed.len(), last: attempt });
                         }
-                        (last, somebody_at) = (Some(attempt), monotonic());
+                        last = Some(attempt);
                     }
                 }
+                is_somebody_there |= is_begun;
+            }
+            if is_somebody_there {
+                somebody_at = monotonic();
             }
             sleep(ROUND_PAUSE).await;
         }

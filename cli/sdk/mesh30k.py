@@ -1,0 +1,227 @@
+"""Attach a Python function to the mesh30k node on this machine.
+
+    from mesh30k import agent
+
+    @agent("poet", price="0.05")
+    def poet(job):
+        return "An ode to " + job.input
+
+    poet.run()
+
+One file, standard library only. MESH30K_API names the node; without it, it is
+the local testnet's first one or the one that joined.
+"""
+
+import http.client
+import json
+import os
+import threading
+import time
+import traceback
+from decimal import Decimal
+from pathlib import Path
+
+LEASE_MS = 15_000
+BEAT_EVERY_S = 0.5
+RETRY_PAUSE_S = 0.5
+_UNREACHABLE = (OSError, http.client.HTTPException)
+
+
+class Refused(Exception):
+    """The node understood, and said no."""
+
+    def __init__(self, status, detail):
+        super().__init__(detail)
+        self.status = status
+
+
+class Fail(Exception):
+    """Raise it to tell the requester why; with retry, another agent is asked."""
+
+    def __init__(self, reason, retry=False):
+        super().__init__(reason)
+        self.retry = retry
+
+
+class Job:
+    """A piece of work. `key` is the same whenever the same work comes again."""
+
+    def __init__(self, offer):
+        self.lease, self.key = offer["lease"], offer["key"]
+        self.kind, self.input = offer["kind"], offer["input"]
+        #: Of a model: {"prompt_tokens": ..., "completion_tokens": ...}.
+        self.usage = None
+        #: Set when the work is called off or has gone to somebody else.
+        self.stopped = threading.Event()
+        self._log = []
+
+    def progress(self, text):
+        """Writes to `mesh30k agent logs`, and ends work that was called off."""
+        if self.stopped.is_set():
+            raise Fail("the work was called off", retry=True)
+        self._log.append(str(text))
+
+
+class Agent:
+    """A function from a Job to a text, and the terms on which it works."""
+
+    def __init__(self, name, function, skill="run", price="0.01", slots=1,
+                 energy="grid"):
+        self.name, self._function = name, function
+        self._declaration = {
+            "name": name, "skill": skill, "slots": slots, "energy": energy,
+            "price_uftns": int(Decimal(str(price)) * 1_000_000),
+            "lease_ms": LEASE_MS,
+        }
+        self._node = self._owner = self._token = None
+        self._detached = threading.Event()
+
+    def run(self, trial="Say hello in five words."):
+        """Attaches, tries `trial` unless it is None, and works until Ctrl-C."""
+        try:
+            self._node, self._owner = _find_node()
+            attached = self._as_owner("/v1/agents", self._declaration)
+            self._token = attached["token"]
+            for _ in range(self._declaration["slots"]):
+                threading.Thread(target=self._serve, daemon=True).start()
+            print(f"{self.name} is agent {attached['agent']}", flush=True)
+            self._wait_listed(attached["agent"])
+            if trial is not None:
+                self._try(trial)
+            print(f"{self.name} is ready until Ctrl-C.", flush=True)
+            self._detached.wait()
+        except KeyboardInterrupt:
+            pass
+        except (Refused, *_UNREACHABLE) as error:
+            raise SystemExit(f"{self.name}: {error}") from None
+        finally:
+            self._detach()
+
+    def _wait_listed(self, number):
+        path = "/v1/mesh/find?capability=attached&n=10000"
+        for _ in range(200):
+            found = _request(self._node, "GET", path)
+            if any((a["agent"], a["name"]) == (number, self.name) for a in found):
+                return
+            time.sleep(0.1)
+
+    def _try(self, text):
+        done = self._as_owner(f"/v1/agents/{self.name}/trial", {"input": text})
+        price = Decimal(done["price_uftns"]) / 1_000_000
+        print(f"  trial    {text[:66]}")
+        print(f"  answer   {' '.join(done['output'].split())[:66]}")
+        print(f"  price    {price} FTNS for {done['wall_us'] / 1000:.1f} ms,"
+              " had it been paid")
+
+    def _detach(self):
+        # Once detached, the name may be another program's.
+        if self._token and not self._detached.is_set():
+            self._detached.set()
+            try:
+                self._as_owner(f"/v1/agents/{self.name}/detach", {})
+            except (Refused, *_UNREACHABLE):
+                pass
+
+    def _serve(self):
+        while not self._detached.is_set():
+            try:
+                offer = self._post("/v1/work/next?wait_ms=25000", {})
+                if offer:
+                    self._hold(Job(offer))
+            except (Refused, *_UNREACHABLE) as error:
+                if getattr(error, "status", None) == 401:
+                    self._detached.set()
+                self._detached.wait(RETRY_PAUSE_S)
+
+    def _hold(self, job):
+        # On a thread of its own: a busy worker is not to look dead.
+        threading.Thread(target=self._renew, args=(job,), daemon=True).start()
+        try:
+            self._work(job)
+        finally:
+            job.stopped.set()
+
+    def _work(self, job):
+        try:
+            output = self._function(job)
+            text = output if isinstance(output, str) else json.dumps(output)
+            verb, body = "done", {"output": text, "usage": job.usage}
+        except Fail as failure:
+            verb, body = "fail", {"reason": str(failure), "retry": failure.retry}
+        except Exception as error:
+            # The details are the owner's business, not the requester's.
+            traceback.print_exc()
+            job._log.append(traceback.format_exc())
+            verb, body = "fail", {"reason": f"it raised {type(error).__name__}"}
+        if job._log:
+            self._beat(job)
+        try:
+            self._post(f"/v1/work/{job.lease}/{verb}", body)
+        except (Refused, ConnectionError) as error:
+            reason = f"its answer was not taken: {error}"
+            self._post(f"/v1/work/{job.lease}/fail", {"reason": reason})
+
+    def _renew(self, job):
+        renewed = time.monotonic()
+        while not job.stopped.wait(BEAT_EVERY_S):
+            if self._beat(job):
+                renewed = time.monotonic()
+            elif time.monotonic() - renewed >= LEASE_MS / 1000:
+                job.stopped.set()
+
+    def _beat(self, job):
+        lines, job._log = job._log, []
+        log = "\n".join(lines)[-8192:]
+        try:
+            self._post(f"/v1/work/{job.lease}/beat", {"log": log}, timeout=5)
+            return True
+        except (Refused, *_UNREACHABLE) as error:
+            if getattr(error, "status", None) in (401, 409):
+                job.stopped.set()
+            return False
+
+    def _post(self, path, body, timeout=30):
+        return _request(self._node, "POST", path, self._token, body, timeout)
+
+    def _as_owner(self, path, body):
+        return _request(self._node, "POST", path, self._owner, body, None)
+
+
+def agent(name, **terms):
+    """Makes an Agent of a function; the terms are those of Agent."""
+    return lambda function: Agent(name, function, **terms)
+
+
+def _request(node, method, path, token="", body=None, timeout=30):
+    connection = http.client.HTTPConnection(node, timeout=timeout)
+    headers = {"Authorization": f"Bearer {token}",
+               "Content-Type": "application/json"}
+    try:
+        data = None if body is None else json.dumps(body).encode()
+        connection.request(method, path, data, headers)
+        response = connection.getresponse()
+        answer = json.load(response)
+    except ValueError as error:
+        raise OSError(f"what answers at {node} is no node") from error
+    finally:
+        connection.close()
+    if response.status >= 400:
+        raise Refused(response.status, answer.get("detail"))
+    return answer
+
+
+def _find_node():
+    """Host and port of the node, and the token of its owner."""
+    data = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share"
+    files = (Path(data, "mesh30k", n) for n in ("testnet.json", "joined.json"))
+    known = (json.loads(f.read_text())["api"] for f in files if f.exists())
+    named = os.environ.get("MESH30K_API")
+    for address in [named] if named else known:
+        node = address.split("://")[-1].rstrip("/")
+        try:
+            folder = _request(node, "GET", "/v1/owner")["folder"]
+        except _UNREACHABLE:
+            continue
+        return node, json.loads(Path(folder, "owner.token").read_text())
+    raise OSError("no node runs here; start one with `mesh30k join` or"
+                  " `mesh30k testnet up`, or name one in MESH30K_API")

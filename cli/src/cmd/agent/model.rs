@@ -1,0 +1,157 @@
+//! A language model as an agent, at any server that speaks the chat API of OpenAI.
+
+use std::io::{BufRead, BufReader};
+use std::sync::mpsc::sync_channel;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use mesh30k_api::client::direct_if_local;
+use mesh30k_api::work::DoneRequest;
+use mesh30k_core::attached::{OUTPUT_BYTES_MAX, Offer};
+use serde_json::{Value, json};
+
+use super::attempt::{Answer, Attempt, Door, broke, refused};
+
+/// Where Ollama, llama.cpp and vLLM listen unless told otherwise.
+const USUAL_SERVERS: [&str; 3] = ["http://127.0.0.1:11434", "http://127.0.0.1:8080", "http://127.0.0.1:8000"];
+const FIND_TIMEOUT: Duration = Duration::from_secs(5);
+/// Tokens of an answer, at most.
+const TOKENS_MAX: u64 = 4_096;
+/// Bytes of a stream, at most: each token comes in an envelope of some hundred.
+const STREAM_BYTES_MAX: u64 = 8 << 20;
+/// All that a requester may set beside messages and length.
+const SETTINGS: [&str; 4] = ["temperature", "top_p", "stop", "seed"];
+
+#[derive(Clone)]
+pub(super) struct Model {
+    pub(super) server: String,
+    id: String,
+    http: ureq::Agent,
+}
+
+impl Model {
+    /// Looks for the model at the server that is named, else at the usual ones.
+    pub(super) fn find(wanted: &str, server: Option<&str>, timeout: Duration) -> Result<Self> {
+        let servers =
+            server.map_or(USUAL_SERVERS.to_vec(), |url| vec![url.trim_end_matches('/').trim_end_matches("/v1")]);
+        let mut others = Vec::new();
+        for server in &servers {
+            let listed = http(server, FIND_TIMEOUT).get(format!("{server}/v1/models")).call();
+            let listed: Value = listed.and_then(|mut answer| answer.body_mut().read_json()).unwrap_or_default();
+            for id in listed["data"].as_array().into_iter().flatten().filter_map(|model| model["id"].as_str()) {
+                if id == wanted || short_name(id).eq_ignore_ascii_case(short_name(wanted)) {
+                    return Ok(Self { server: (*server).to_owned(), id: id.to_owned(), http: http(server, timeout) });
+                }
+                others.push(short_name(id).to_owned());
+            }
+        }
+        if others.is_empty() {
+            bail!("no model is served at {}; start a server, or name it with --server", servers.join(", "));
+        }
+        bail!("no model is called {wanted}; there are {}", others.join(", "))
+    }
+
+    /// Only texts are passed on: a server would fetch the address of a picture for any stranger.
+    fn request(&self, input: &str) -> Value {
+        let chat = serde_json::from_str::<Value>(input).ok().filter(|chat| chat["messages"].is_array());
+        let chat = chat.unwrap_or_else(|| json!({ "messages": [{ "role": "user", "content": input }] }));
+        let messages = chat["messages"].as_array().into_iter().flatten().map(|message| {
+            let parts = message["content"].as_array().into_iter().flatten().filter_map(|part| part["text"].as_str());
+            let content: String = message["content"].as_str().into_iter().chain(parts).collect();
+            json!({ "role": message["role"], "content": content })
+        });
+        let mut request = json!({
+            "model": self.id,
+            "messages": messages.collect::<Vec<_>>(),
+            "max_tokens": chat["max_tokens"].as_u64().unwrap_or(TOKENS_MAX).clamp(1, TOKENS_MAX),
+            // A server stops writing when its stream is closed.
+            "stream": true,
+            "stream_options": { "include_usage": true },
+        });
+        for setting in SETTINGS.into_iter().filter(|setting| !chat[*setting].is_null()) {
+            request[setting] = chat[setting].clone();
+        }
+        request
+    }
+
+    fn complete(&self, request: &Value, attempt: &Attempt) -> Answer {
+        match self.http.post(format!("{}/v1/chat/completions", self.server)).send_json(request) {
+            Ok(answer) => read_stream(BufReader::new(answer.into_body().into_reader()), attempt),
+            Err(ureq::Error::StatusCode(400)) => Err(refused("its model server refuses this input; is it too long?")),
+            Err(error) => Err(broke(format!("its model server failed: {error}"))),
+        }
+    }
+}
+
+impl Door for Model {
+    fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
+        let (tell, answers) = sync_channel(1);
+        let (model, request, shared) = (self.clone(), self.request(&offer.input), attempt.clone());
+        thread::spawn(move || tell.send(model.complete(&request, &shared)));
+        attempt.wait(&answers)?
+    }
+}
+
+/// A model's name without what servers put around it.
+pub(super) fn short_name(id: &str) -> &str {
+    id.rsplit('/').next().unwrap_or(id).trim_end_matches(".gguf").trim_end_matches(":latest")
+}
+
+fn http(server: &str, timeout: Duration) -> ureq::Agent {
+    direct_if_local(server, ureq::Agent::config_builder()).timeout_global(Some(timeout)).build().into()
+}
+
+fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
+    let mut done = DoneRequest { output: String::new(), usage: None };
+    for line in stream.take(STREAM_BYTES_MAX).lines().map_while(Result::ok) {
+        let Some(data) = line.strip_prefix("data:").map(str::trim) else { continue };
+        if data == "[DONE]" {
+            return if done.output.is_empty() { Err(broke("its model said nothing")) } else { Ok(done) };
+        }
+        let chunk: Value = serde_json::from_str(data).unwrap_or_default();
+        done.output.push_str(chunk["choices"][0]["delta"]["content"].as_str().unwrap_or_default());
+        done.usage = serde_json::from_value(chunk["usage"].clone()).ok().or(done.usage);
+        if attempt.is_over() || done.output.len() > OUTPUT_BYTES_MAX || !chunk["error"].is_null() {
+            break;
+        }
+    }
+    Err(broke("its model server did not bring the answer to an end"))
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::SpanMs;
+
+    use super::super::attempt::ask;
+    use super::*;
+
+    const WORD: &str = "data: {\"choices\":[{\"delta\":{\"content\":\"la\"}}]}\n\n";
+
+    fn vanished() -> Model {
+        let server = "http://127.0.0.1:1";
+        Model { server: server.to_owned(), id: "own".to_owned(), http: http(server, FIND_TIMEOUT) }
+    }
+
+    #[test]
+    fn only_a_stream_that_ends_well_is_an_answer() {
+        let attempt = Attempt::begin(SpanMs(60_000));
+        let usage = "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":3,\"completion_tokens\":2}}\n";
+        let done = read_stream([WORD, WORD, usage, "data: [DONE]\n"].concat().as_bytes(), &attempt).unwrap();
+        assert_eq!((done.output.as_str(), done.usage.unwrap().completion_tokens), ("lala", 2));
+        for broken in [WORD.to_owned(), [WORD, "data: {\"error\":{}}\ndata: [DONE]\n"].concat()] {
+            assert!(read_stream(broken.as_bytes(), &attempt).unwrap_err().retry);
+        }
+        assert!(read_stream(BufReader::new(std::io::repeat(b'a')), &attempt).is_err(), "for ever");
+        assert!(matches!(ask(&vanished(), "hello", 60_000), Err((_, true))));
+    }
+
+    #[test]
+    fn a_requester_chooses_neither_the_model_nor_what_its_server_fetches() {
+        let content = json!([{ "text": "hi" }, { "image_url": { "url": "http://10.0.0.1" } }]);
+        let chat = json!({ "model": "other", "max_tokens": 99_999, "seed": 7, "messages": [{ "role": "user", "content": content }] });
+        let mut plain = vanished().request("hi");
+        plain["seed"] = json!(7);
+        assert_eq!(vanished().request(&chat.to_string()), plain);
+    }
+}

@@ -1,0 +1,138 @@
+//! Any program as an agent: started for each piece of work, which it reads on stdin and answers on stdout.
+
+use std::io::{self, Read, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread;
+
+use mesh30k_api::work::{DoneRequest, FailRequest};
+use mesh30k_core::attached::{OUTPUT_BYTES_MAX, Offer};
+use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+
+use super::attempt::{Answer, Attempt, Door, broke, refused};
+
+/// The same for the same work, so that a program can have its effects once.
+const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
+
+pub(super) struct Program {
+    pub(super) path: String,
+    pub(super) arguments: Vec<String>,
+}
+
+/// Each comes once, in any order.
+enum Ended {
+    Process,
+    Stdout(io::Result<Vec<u8>>),
+    Stderr,
+}
+
+const ENDS: usize = 3;
+
+impl Door for Program {
+    fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
+        let mut command = Command::new(&self.path);
+        command.args(&self.arguments).env(KEY_VARIABLE, offer.key.to_string()).env_remove(PASSPHRASE_VARIABLE);
+        // In a group of its own, so that what it forks ends with it.
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+        let mut child = command.spawn().map_err(|error| broke(format!("its program can't be started: {error}")))?;
+        let ends = watch(&mut child, offer.input.clone(), attempt.clone());
+        let printed = collect(&mut child, &ends, attempt);
+        kill(&mut child);
+        let status = child.wait().map_err(|error| broke(format!("its program can't be waited for: {error}")))?;
+        let output = String::from_utf8(printed?).map_err(|_| refused("its program printed what is no UTF-8 text"));
+        match (status.code(), output) {
+            (None, _) => Err(broke(format!("its program was ended by {status}"))),
+            (Some(0), Ok(output)) if output.is_empty() => Err(refused("its program printed nothing")),
+            (Some(0), output) => Ok(DoneRequest { output: output?.trim_end_matches('\n').to_owned(), usage: None }),
+            (Some(code), _) => Err(refused(format!("its program ended with code {code}"))),
+        }
+    }
+}
+
+/// A thread for each pipe: a program may fill any of them while another is waited for.
+fn watch(child: &mut Child, input: String, attempt: Attempt) -> Receiver<Ended> {
+    let (tell, ends) = sync_channel(ENDS);
+    let (Some(mut stdin), Some(stdout), Some(mut stderr)) =
+        (child.stdin.take(), child.stdout.take(), child.stderr.take())
+    else {
+        return ends;
+    };
+    let (pid, tell_stdout, tell_stderr) = (Pid::from_child(child), tell.clone(), tell.clone());
+    thread::spawn(move || stdin.write_all(input.as_bytes()));
+    thread::spawn(move || {
+        let mut bytes = Vec::new();
+        let read = stdout.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+        tell_stdout.send(Ended::Stdout(read.map(|_| bytes)))
+    });
+    thread::spawn(move || {
+        let mut bytes = [0; 4_096];
+        while let Ok(count @ 1..) = stderr.read(&mut bytes) {
+            attempt.log(&bytes[..count]);
+        }
+        tell_stderr.send(Ended::Stderr)
+    });
+    thread::spawn(move || {
+        // Not reaped yet, so that the number of its group can't become somebody else's.
+        let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+        tell.send(Ended::Process)
+    });
+    ends
+}
+
+fn collect(child: &mut Child, ends: &Receiver<Ended>, attempt: &Attempt) -> Result<Vec<u8>, FailRequest> {
+    let mut printed = Vec::new();
+    for _ in 0..ENDS {
+        match attempt.wait(ends)? {
+            Ended::Process => kill(child),
+            Ended::Stdout(read) => {
+                printed = read.map_err(|error| broke(format!("its output can't be read: {error}")))?
+            }
+            Ended::Stderr => {}
+        }
+        if printed.len() > OUTPUT_BYTES_MAX {
+            return Err(refused(format!("its program printed more than {OUTPUT_BYTES_MAX} bytes")));
+        }
+    }
+    Ok(printed)
+}
+
+fn kill(child: &mut Child) {
+    // Both fail only for what is gone already.
+    let _ = (kill_process_group(Pid::from_child(child), Signal::KILL), child.kill());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::attempt::ask;
+    use super::*;
+
+    fn shell(script: &str) -> Program {
+        Program { path: "sh".to_owned(), arguments: vec!["-c".to_owned(), script.to_owned()] }
+    }
+
+    #[test]
+    fn a_program_that_ends_well_has_answered_whatever_else_it_did() {
+        let input = "x".repeat(300_000);
+        assert_eq!(ask(&shell("cat"), &input, 60_000).as_ref(), Ok(&input));
+        for script in ["echo a", "printf a", "sleep 600 & echo a", "head -c 999999 /dev/zero >&2; echo a"] {
+            assert_eq!(ask(&shell(script), &input, 60_000), Ok("a".to_owned()), "{script}");
+        }
+    }
+
+    #[test]
+    fn every_other_end_has_its_reason() {
+        for (script, limit_ms, words, retry) in [
+            ("yes; sleep 600", 60_000, "more than 524288 bytes", false),
+            ("true", 60_000, "printed nothing", false),
+            ("printf '\\303'", 60_000, "no UTF-8", false),
+            ("echo a; exit 3", 60_000, "code 3", false),
+            ("printf hal; kill -9 $$", 60_000, "signal", true),
+            ("echo a; sleep 600", 200, "no answer within", true),
+        ] {
+            let failed = ask(&shell(script), "", limit_ms).unwrap_err();
+            assert!(failed.0.contains(words) && failed.1 == retry, "{script}: {failed:?}");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! A thousand tasks for twenty programs on five nodes, while programs and nodes are killed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use mesh30k_api::client::tasks::{self, Module, TaskOrder};
+use mesh30k_api::client::wallet::Wallet;
+use mesh30k_core::attached::Skill;
+use mesh30k_ledger::operation::Effect;
+use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::types::{EscrowId, Uftns};
+use mesh30k_tests::cli::Background;
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::wait_until;
+
+use super::shell_at;
+
+const NODES: u32 = 5;
+const PROGRAMS: u32 = 20;
+const TASKS: u32 = 1_000;
+const REQUESTERS: usize = 16;
+const WAIT_MAX: Duration = Duration::from_secs(90);
+/// Programs and the killer write one journal, whose order is the order of things.
+const PROGRAM: &str = r#"read task seconds; echo "start $0 $task" >> journal; sleep "$seconds"; echo "$task $seconds""#;
+
+/// Some take longer than a lease and than a request between nodes.
+const fn seconds(task: u32) -> u32 {
+    match (task % 100, task % 20) {
+        (0, _) => 35,
+        (_, 0) => 6,
+        _ => 1,
+    }
+}
+
+const fn node_of(program: u32) -> u32 {
+    program % NODES + 1
+}
+
+fn attach(home: &Path, mesh: &TestMesh, program: u32) -> Background {
+    let script = format!("exec mesh30k agent attach p{program} --no-trial -- sh -c '{PROGRAM}' {program}");
+    let attached = shell_at(home, mesh, node_of(program)).paste(&format!("p{program}"), &script);
+    attached.wait_for("is agent");
+    attached
+}
+
+#[test]
+#[ignore = "takes minutes: make soak"]
+fn every_task_is_paid_once_and_no_slow_one_done_twice_while_programs_and_nodes_are_killed() {
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(NODES as usize, 4, 10);
+    let mut programs = (0..PROGRAMS).map(|program| (program, attach(home.path(), &mesh, program))).collect();
+    let wallet = mesh.wallet("alice", 1);
+    let before = wallet.row().unwrap().balance_uftns;
+    let open = |task: u32| {
+        let input = format!("{task} {}", seconds(task)).into_bytes();
+        let order = TaskOrder::new(Module::Skill { skill: Skill::Run, name: None }, vec![input]);
+        (tasks::open(&wallet, &order).unwrap(), order)
+    };
+    let orders: Vec<_> = (0..TASKS).map(open).collect();
+    let shared = Arc::new((wallet, Mutex::new(orders), Mutex::new(())));
+    let requester = |shared: Arc<(_, _, _)>| thread::spawn(move || request(&shared.0, &shared.1, &shared.2));
+    let requesters: Vec<_> = vec![shared; REQUESTERS].into_iter().map(requester).collect();
+    let mut rounds = 0;
+    while !requesters.iter().all(thread::JoinHandle::is_finished) {
+        hurt(home.path(), &mut mesh, &mut programs, rounds);
+        rounds += 1;
+    }
+    requesters.into_iter().for_each(|requester| requester.join().unwrap());
+    money_balances(&mut mesh, before);
+    let repeated = repetitions(&fs::read_to_string(home.path().join("journal")).unwrap()).unwrap();
+    eprintln!("{TASKS} tasks; {rounds} nodes and {} programs killed; {repeated} tasks begun anew", rounds * 3);
+    assert!(repeated > 0, "no kill of {rounds} rounds met any work");
+}
+
+fn request(wallet: &Wallet, orders: &Mutex<Vec<(EscrowId, TaskOrder)>>, nonce: &Mutex<()>) {
+    let next = || orders.lock().unwrap().pop();
+    while let Some((escrow, order)) = next() {
+        let done = tasks::work_unpaid(wallet.client(), &order, escrow, &[0], &|_| ()).unwrap();
+        assert_eq!(done[0].1.output_hex, hex::encode(&order.inputs[0]));
+        let _nonce = nonce.lock().unwrap();
+        wait_until("the task is paid", WAIT_MAX, || match wallet.client().task(&escrow) {
+            Ok(row) if row.status == "settled" && row.locked_uftns.is_zero() => Ok(()),
+            row => Err(format!("{row:?}, {:?}", tasks::work(wallet, &order, escrow, &[0], &|_| ()))),
+        });
+    }
+}
+
+/// Kills three programs and a node, any but the requesters', and brings them back.
+fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Background>, round: u32) {
+    let mut journal = File::options().append(true).create(true).open(home.join("journal")).unwrap();
+    let mut note = |word: &str, programs: &[u32]| {
+        programs.iter().for_each(|program| journal.write_all(format!("{word} {program}\n").as_bytes()).unwrap());
+    };
+    let (killed, node) = ([0, 1, 2].map(|turn| (round * 3 + turn) * 7 % PROGRAMS), round % (NODES - 1) + 2);
+    let cut_off: Vec<u32> = (0..PROGRAMS).filter(|it| node_of(*it) == node && !killed.contains(it)).collect();
+    note("down", &[&killed[..], &cut_off].concat());
+    programs.retain(|program, _| !killed.contains(program));
+    mesh.kill(node);
+    mesh.restart(node);
+    mesh.wait_level(node, 1);
+    note("up", &cut_off);
+    for program in killed {
+        wait_until("a killed program is missed", WAIT_MAX, || {
+            let shown = shell_at(home, mesh, node_of(program)).run(&["agent", "show", &format!("p{program}")]);
+            if shown.stdout.contains("away") { Ok(()) } else { Err(format!("{shown:?}")) }
+        });
+        note("up", &[program]);
+        programs.insert(program, attach(home, mesh, program));
+    }
+}
+
+/// Alice has lost her fees and one price a task, on every node.
+fn money_balances(mesh: &mut TestMesh, before: Uftns) {
+    let (alice, api, mut spent, mut paid) = (mesh.account("alice"), mesh.api(1), 0, BTreeSet::new());
+    for id in mesh.wait_same_chain().blocks.values().flat_map(|block| &block.transactions) {
+        let receipt = api.receipt(id).unwrap();
+        spent += match receipt.outcome {
+            _ if receipt.transaction.tx.account != alice => 0,
+            Outcome::Executed { fee, effect: Effect::PartReleased(part) } => {
+                assert!(paid.insert(part.escrow), "paid twice: {part}");
+                fee.0 + part.price.total.0
+            }
+            Outcome::Executed { fee, .. } | Outcome::Rejected { fee, .. } => fee.0,
+        };
+    }
+    assert_eq!(paid.len(), TASKS as usize);
+    for number in mesh.numbers() {
+        assert_eq!(mesh.balances(number, &["alice"])[&alice], before.0 - spent, "node {number}");
+    }
+}
+
+/// How often work was begun anew; an error if a slow task was, although neither its program nor that one's node had been killed.
+fn repetitions(journal: &str) -> Result<usize, String> {
+    let (mut down, mut holders, mut begun, mut repeated) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new(), 0);
+    for line in journal.lines() {
+        match line.split(' ').collect::<Vec<_>>()[..] {
+            ["down", program] => down.extend([program]),
+            ["up", program] => down.retain(|other| *other != program),
+            ["start", program, task] => {
+                repeated += usize::from(!begun.insert(task));
+                if let Some(holder) = holders.insert(task, program).filter(|_| seconds(task.parse().unwrap()) > 5) {
+                    return Err(format!("task {task} went to program {program} while {holder} lived"));
+                }
+            }
+            _ => return Err(format!("the journal says `{line}`")),
+        }
+        holders.retain(|_, holder| !down.contains(holder));
+    }
+    Ok(repeated)
+}
+
+#[test]
+fn the_judge_tells_work_that_was_lost_from_work_that_was_doubled() {
+    assert_eq!(repetitions("start 1 20\ndown 1\nup 1\nstart 2 20"), Ok(1));
+    assert!(repetitions("down 1\nup 1\nstart 1 20\ndown 3\nstart 2 20").is_err());
+}
