@@ -24,6 +24,7 @@ from pathlib import Path
 LEASE_MS = 15_000
 BEAT_EVERY_S = 0.5
 RETRY_PAUSE_S = 0.5
+EFFECT_LATE_MAX_S = 1
 _UNREACHABLE = (OSError, http.client.HTTPException)
 
 
@@ -49,6 +50,8 @@ class Job:
     def __init__(self, offer):
         self.lease, self.key = offer["lease"], offer["key"]
         self.kind, self.input = offer["kind"], offer["input"]
+        #: Of an event: {"id": ..., "at_us": T by this machine's clock}.
+        self.event = offer.get("event")
         #: Of a model: {"prompt_tokens": ..., "completion_tokens": ...}.
         self.usage = None
         #: Set when the work is called off or has gone to somebody else.
@@ -75,6 +78,13 @@ class Agent:
         }
         self._node = self._owner = self._token = None
         self._detached = threading.Event()
+        self._prepare = self._rehearsed = None
+
+    def event(self, prepare):
+        """Has `prepare` answer events. It runs early and may return, after the
+        answer, a function to be called at T unless the event is called off."""
+        self._prepare = prepare
+        return prepare
 
     def run(self, trial="Say hello in five words."):
         """Attaches, tries `trial` unless it is None, and works until Ctrl-C."""
@@ -88,6 +98,7 @@ class Agent:
             self._wait_listed(attached["agent"])
             if trial is not None:
                 self._try(trial)
+                self._rehearse(trial, attached["agent"])
             print(f"{self.name} is ready until Ctrl-C.", flush=True)
             self._detached.wait()
         except KeyboardInterrupt:
@@ -112,6 +123,24 @@ class Agent:
         print(f"  answer   {' '.join(done['output'].split())[:66]}")
         print(f"  price    {price} FTNS for {done['wall_us'] / 1000:.1f} ms,"
               " had it been paid")
+
+    def _rehearse(self, text, number):
+        """A council of one, without its effect."""
+        self._rehearsed = text
+        try:
+            asked = {"question": text, "agents": [number]}
+            report = self._as_owner("/v1/councils/own", asked)
+            path = f"/v1/councils/{report['council']}?wait_ms=20000"
+            while not report["complete"]:
+                report = _request(self._node, "GET", path)
+            me = report["members"][0]
+            said = "no answer at T" if me["state"] != "revealed" else (
+                f"ready {-me['ready_us'] // 1000:,} ms before T,"
+                f" released {me['revealed_us'] / 1000:.2f} ms after it")
+        except Refused as error:
+            said = error
+        self._rehearsed = None
+        print(f"  event    {said}")
 
     def _detach(self):
         # Once detached, the name may be another program's.
@@ -143,7 +172,7 @@ class Agent:
 
     def _work(self, job):
         try:
-            output = self._function(job)
+            output, effect = self._answer(job)
             text = output if isinstance(output, str) else json.dumps(output)
             verb, body = "done", {"output": text, "usage": job.usage}
         except Fail as failure:
@@ -155,11 +184,34 @@ class Agent:
             verb, body = "fail", {"reason": f"it raised {type(error).__name__}"}
         if job._log:
             self._beat(job)
+        if verb == "done" and effect:
+            # The slot is free for other work until T.
+            args = (job, body, effect)
+            threading.Thread(target=self._act, args=args, daemon=True).start()
+            return
         try:
             self._post(f"/v1/work/{job.lease}/{verb}", body)
         except (Refused, ConnectionError) as error:
             reason = f"its answer was not taken: {error}"
             self._post(f"/v1/work/{job.lease}/fail", {"reason": reason})
+
+    def _answer(self, job):
+        if not (job.event and self._prepare):
+            return self._function(job), None
+        is_rehearsal = job.input == self._rehearsed
+        made = self._prepare(job)
+        output, effect = made if isinstance(made, tuple) else (made, None)
+        return output, None if is_rehearsal else effect
+
+    def _act(self, job, body, effect):
+        try:
+            cue = self._post(f"/v1/work/{job.lease}/ready", body, timeout=None)
+        except (Refused, *_UNREACHABLE):
+            return
+        time.sleep(max(0, cue["at_us"] / 1e6 - time.time()))
+        # A program that was suspended across T must not act when it wakes.
+        if time.time() - cue["at_us"] / 1e6 < EFFECT_LATE_MAX_S:
+            effect()
 
     def _renew(self, job):
         renewed = time.monotonic()

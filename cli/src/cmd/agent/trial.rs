@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
-use mesh30k_api::client::ApiClient;
 use mesh30k_api::client::operations::{FindOrder, find};
 use mesh30k_api::client::tasks::{self, Module, TaskError, TaskOrder};
 use mesh30k_api::client::wallet::Wallet;
+use mesh30k_api::client::{ApiClient, councils};
+use mesh30k_api::councils::CouncilRequest;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_terminal::millis;
 use mesh30k_testnet::layout::USERS;
@@ -38,7 +39,7 @@ pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
     Ok(())
 }
 
-/// One task: paid by `key`, or by the demo account of a local network; else by nobody.
+/// One task and one event. The task is paid by `key`, or by the demo account of a local network; else by nobody.
 pub(super) fn run(
     session: &Session,
     owner: &ApiClient,
@@ -66,7 +67,22 @@ pub(super) fn run(
     };
     say(session, format!("  answer   {}", shown(&answer.output)));
     say(session, format!("  price    {} for {}, {how}", answer.price_uftns, millis(answer.wall_us)));
+    // It has shown that it works: an event that it misses is no reason to detach it.
+    say(session, format!("  event    {}", event(owner, row, input).unwrap_or_else(|error| error.to_string())));
     Ok(())
+}
+
+/// A council of one.
+fn event(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<String> {
+    let request = CouncilRequest { question: input.to_owned(), agents: vec![row.agent], ..CouncilRequest::default() };
+    let report = councils::wait(owner, councils::convene_own(owner, &request)?.council)?;
+    let member = report.members.first().context("it was not asked")?;
+    let (ready_us, revealed_us) = member.ready_us.zip(member.revealed_us).context(member.state)?;
+    Ok(format!(
+        "ready {} before T, released {} after it",
+        millis(ready_us.unsigned_abs()),
+        millis(revealed_us.unsigned_abs())
+    ))
 }
 
 fn paid(wallet: &Wallet, row: &AttachedRow, input: &str) -> Result<Option<TrialAnswer>, TaskError> {
