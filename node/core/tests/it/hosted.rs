@@ -8,12 +8,13 @@ use mesh30k_core::event::{
     HostPrepare, LeadAction, LeadMachine, Prepare, PrepareEntry, Probe, Reach, SignedEvent, Strategy, UpMessage, Verb,
 };
 use mesh30k_core::hosted::{
-    AgentEnvironment, HarnessRecord, HostedAction, HostedAgent, HostedAgents, Replay, ReplayedLink, VirtualClock,
+    AgentEnvironment, HarnessRecord, HostedAction, HostedAgent, HostedAgents, ProgramState, Replay,
+    ReplayedEnvironment, ReplayedLink, VirtualClock,
 };
-use mesh30k_core::time::MeshTimeUs;
+use mesh30k_core::time::{LocalTimeUs, MeshTimeUs};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, Scope, SectorId};
 use proptest::prelude::*;
 
 const START: i64 = 1_780_000_000_000_000;
@@ -355,4 +356,36 @@ fn healthy_agents_seldom_release_a_slot_twice() {
         let (hedged, twice) = folds.fold((0, 0), |sum, f| (sum.0 + f.tally.hedged, sum.1 + f.tally.duplicates));
         assert!(twice <= 2, "{class}: {twice} of {hedged} standbys for 1,800 slots released as well");
     }
+}
+
+#[test]
+fn a_slot_waits_for_its_program_and_the_lead_does_not_learn_how_long() {
+    let (agent, done_us, target) = (AgentId(1), START + 4_000_000, LocalTimeUs(START + 5_000_000));
+    let signed = event(target.0, Strategy::Hold);
+    let id = signed.event.id;
+    let said = |state| {
+        let mut host = HostedAgents::within(NodeId(1), Some(ReplayedEnvironment::new(1, replay())));
+        host.add(
+            START,
+            HostedAgent { agent, class: AgentClass::C, capabilities: Capabilities::ATTACHED.0, cluster: CLUSTER },
+        );
+        host.on_message(START, &HostMessage::Stage(signed.clone()));
+        host.on_program(START, id, agent, ProgramState::Working);
+        let entries = vec![PrepareEntry { agent, slot: agent, target, start: LocalTimeUs(START) }];
+        host.on_message(
+            START,
+            &HostMessage::Prepare(HostPrepare { cluster: CLUSTER, event: id, sent_at: MeshTimeUs(START), entries }),
+        );
+        assert_eq!(host.poll(done_us), []);
+        host.on_program(done_us, id, agent, state);
+        let actions = [done_us, target.0, target.0 + 2_000_000].into_iter().flat_map(|now_us| host.poll(now_us));
+        let answers =
+            actions.flat_map(|action| if let HostedAction::Reply(reply) = action { reply.answers } else { Vec::new() });
+        answers.map(|answer| answer.body).collect::<Vec<_>>()
+    };
+    let (received, done) = (LocalTimeUs(START), LocalTimeUs(done_us));
+    let armed = AnswerBody::Armed { event: id, received, started: done, armed: done };
+    assert_eq!(said(ProgramState::Done), [armed, AnswerBody::Released { event: id, released: target, late: false }]);
+    assert!(matches!(said(ProgramState::Failed)[..], [AnswerBody::Conflict { .. }]));
+    assert_eq!(said(ProgramState::Working), []);
 }
