@@ -184,7 +184,7 @@ impl Attach {
         }
         tell(session, row, |_| {
             line(format!("{name} is ready until Ctrl-C. In another terminal:"));
-            let key = if session.testnet_nodes().is_empty() { "KEY" } else { "alice" };
+            let key = trial::demo_key(session).unwrap_or("KEY");
             line(format!("  mesh30k task run {name} --text \"...\" --key {key}"));
         })
     }

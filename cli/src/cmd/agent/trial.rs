@@ -11,7 +11,6 @@ use mesh30k_api::client::tasks::{self, Module, TaskError, TaskOrder};
 use mesh30k_api::client::wallet::Wallet;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_terminal::millis;
-use mesh30k_testnet::layout::USERS;
 
 use super::attach::say;
 use crate::output::note;
@@ -23,6 +22,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Characters of question and answer that are shown.
 const SHOWN_CHARS_MAX: usize = 66;
 const FAILED: &str = "the trial failed (give it another input with --trial TEXT, or none with --no-trial)";
+
+/// The key with money to play with, where the node is one of a local testnet.
+pub(super) fn demo_key(session: &Session) -> Option<&'static str> {
+    (!session.testnet_nodes().is_empty()).then_some("alice")
+}
 
 /// Waits until the registry has the agent, where tasks look for it.
 pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
@@ -47,9 +51,8 @@ pub(super) fn run(
     key: Option<&str>,
 ) -> Result<()> {
     say(session, format!("  trial    {}", shown(input)));
-    let demo = USERS.first().map(|(name, _)| *name).filter(|_| !session.testnet_nodes().is_empty());
     let mut bought = None;
-    if let Some(key) = key.or(demo) {
+    if let Some(key) = key.or_else(|| demo_key(session)) {
         match paid(&session.wallet(key)?, row, input) {
             // No fault of the agent's, as when several are attached at once and one account pays for all.
             Err(TaskError::Wallet(error)) => note(format_args!("{key} could not pay for the trial: {error}")),
