@@ -94,11 +94,7 @@ fn routes() -> Router<ApiState> {
         .route("/v1/contributions/{evidence}", get(standing::contribution))
         .route("/v1/quotas", get(market::quota_offers))
         .route("/v1/quotas/{account}", get(market::quota))
-        .merge(super::councils::routes())
-        .route("/v1/events/plan", post(events::plan))
-        .route("/v1/events", get(events::list).post(events::start))
-        .route("/v1/events/{id}", get(events::report))
-        .route("/v1/events/{id}/gather", get(events::gather))
+        .merge(event_routes())
         .route("/v1/tasks/dispatch", post(tasks::dispatch))
         .route("/v1/tasks/{id}", get(tasks::show))
         .route("/v1/tasks/{id}/receipts", get(tasks::receipts))
@@ -107,6 +103,14 @@ fn routes() -> Router<ApiState> {
         .route("/v1/harness/pauses", get(harness::pauses))
         .route("/v1/harness/tasks", get(harness::tasks))
         .route("/v1/harness/tasks/{name}/panic", post(harness::panic))
+}
+
+fn event_routes() -> Router<ApiState> {
+    super::councils::routes()
+        .route("/v1/events/plan", post(events::plan))
+        .route("/v1/events", get(events::list).post(events::start))
+        .route("/v1/events/{id}", get(events::report))
+        .route("/v1/events/{id}/gather", get(events::gather))
 }
 
 /// What holds for every route: who may ask, how much, and how it is told that a path or method does not exist.
