@@ -1,5 +1,7 @@
 //! The arrival thread as the rest of the node sees it.
 
+mod councils;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -245,7 +247,7 @@ fn capability_bits(names: &[String]) -> Result<u64, EventError> {
         Capabilities::named(name).ok_or_else(|| EventError::Word {
             field: "capability",
             found: name.chars().take(40).collect(),
-            expected: "sense, actuate, compute, infer, store, relay or review",
+            expected: "sense, actuate, compute, infer, store, relay, review, run or attached",
         })
     };
     let none = Capabilities(0);

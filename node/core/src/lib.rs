@@ -11,7 +11,9 @@
 )]
 #![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
 
+pub mod attached;
 pub mod clock;
+pub mod council;
 pub mod delay;
 pub mod event;
 pub mod freeze;

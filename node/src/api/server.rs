@@ -14,7 +14,8 @@ use super::guard::{Guard, guard};
 use super::problem::ApiError;
 use super::state::ApiState;
 use super::{
-    carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, stakes, standing, status, tasks, trade,
+    agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, stakes, standing, status, tasks,
+    tokens, trade, work,
 };
 
 /// Largest body of a request.
@@ -38,6 +39,9 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
 
 fn routes() -> Router<ApiState> {
     page::routes()
+        .merge(agents::routes())
+        .merge(tokens::routes())
+        .merge(work::routes())
         .route("/healthz", get(status::health))
         .route("/readyz", get(status::ready))
         .route("/metrics", get(status::metrics))
@@ -90,10 +94,7 @@ fn routes() -> Router<ApiState> {
         .route("/v1/contributions/{evidence}", get(standing::contribution))
         .route("/v1/quotas", get(market::quota_offers))
         .route("/v1/quotas/{account}", get(market::quota))
-        .route("/v1/events/plan", post(events::plan))
-        .route("/v1/events", get(events::list).post(events::start))
-        .route("/v1/events/{id}", get(events::report))
-        .route("/v1/events/{id}/gather", get(events::gather))
+        .merge(event_routes())
         .route("/v1/tasks/dispatch", post(tasks::dispatch))
         .route("/v1/tasks/{id}", get(tasks::show))
         .route("/v1/tasks/{id}/receipts", get(tasks::receipts))
@@ -102,6 +103,14 @@ fn routes() -> Router<ApiState> {
         .route("/v1/harness/pauses", get(harness::pauses))
         .route("/v1/harness/tasks", get(harness::tasks))
         .route("/v1/harness/tasks/{name}/panic", post(harness::panic))
+}
+
+fn event_routes() -> Router<ApiState> {
+    super::councils::routes()
+        .route("/v1/events/plan", post(events::plan))
+        .route("/v1/events", get(events::list).post(events::start))
+        .route("/v1/events/{id}", get(events::report))
+        .route("/v1/events/{id}/gather", get(events::gather))
 }
 
 /// What holds for every route: who may ask, how much, and how it is told that a path or method does not exist.

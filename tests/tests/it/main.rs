@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod accounts;
+mod agents;
 mod carbon;
 mod chaos;
+mod council;
 mod edges;
 mod fixtures;
 mod founding;

@@ -1,0 +1,103 @@
+//! Attached programs take work and answer it.
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::routing::post;
+use axum::{Json, Router};
+use mesh30k_api::work::{Accepted, Beat, DoneRequest, FailRequest, Job, ReadyAnswer};
+use mesh30k_core::attached::{LeaseId, OUTPUT_BYTES_MAX, Offer, WorkError};
+use mesh30k_core::council::SeatId;
+use mesh30k_ledger::types::AgentId;
+use mesh30k_runtime::clock::wall_us;
+
+use super::bearer::{Working, token};
+use super::extract::{Body, Params, Segment, Wait};
+use super::problem::ApiError;
+use super::state::ApiState;
+use crate::attached::one_line;
+
+pub(super) fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/work/next", post(next))
+        .route("/v1/work/{lease}/beat", post(beat))
+        .route("/v1/work/{lease}/ready", post(ready))
+        .route("/v1/work/{lease}/done", post(done))
+        .route("/v1/work/{lease}/fail", post(fail))
+}
+
+/// A body is read and left aside: until then the server would not notice that the connection breaks.
+async fn next(
+    State(state): State<ApiState>,
+    _: Working,
+    headers: HeaderMap,
+    Params(wait): Params<Wait>,
+    _body: axum::body::Bytes,
+) -> Result<Json<Option<Job>>, ApiError> {
+    Ok(Json(state.member()?.attached.next(token(&headers), wait.duration()).await?))
+}
+
+async fn beat(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(beat): Body<Beat>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.beat(agent, lease, &beat.log)?;
+    Ok(Json(Accepted {}))
+}
+
+async fn done(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(done): Body<DoneRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    finish(&state, agent, lease, done)?;
+    Ok(Json(Accepted {}))
+}
+
+/// As [`done`], for a program that also acts at T.
+async fn ready(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(done): Body<DoneRequest>,
+) -> Result<Json<ReadyAnswer>, ApiError> {
+    let at_us = match finish(&state, agent, lease, done)?.event {
+        Some(event) => state.member()?.arrival.cue(SeatId { event: event.id, agent }).await,
+        None => Some(wall_us()),
+    };
+    let stopped = || ApiError::conflict("the event goes on without this answer, or was called off; do not act");
+    Ok(Json(ReadyAnswer { at_us: at_us.ok_or_else(stopped)? }))
+}
+
+fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -> Result<Offer, ApiError> {
+    let DoneRequest { output, usage } = done;
+    let attached = &state.member()?.attached;
+    if output.len() > OUTPUT_BYTES_MAX {
+        let reason = format!("the output has {} bytes, at most {OUTPUT_BYTES_MAX} are taken", output.len());
+        attached.finish(agent, lease, Err(WorkError::Failed { reason: reason.clone(), retry: false }))?;
+        return Err(ApiError::too_large(reason));
+    }
+    Ok(attached.finish(agent, lease, Ok((output, usage)))?)
+}
+
+async fn fail(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(FailRequest { reason, retry }): Body<FailRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.finish(agent, lease, Err(WorkError::Failed { reason: one_line(&reason), retry }))?;
+    Ok(Json(Accepted {}))
+}
+
+impl From<WorkError> for ApiError {
+    fn from(error: WorkError) -> Self {
+        match error {
+            WorkError::Absent | WorkError::Busy | WorkError::Lost => Self::unavailable(error.to_string()),
+            WorkError::Failed { reason, .. } => Self::refused(reason),
+            WorkError::NoLease => Self::conflict(error.to_string()),
+        }
+    }
+}
