@@ -30,6 +30,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("node/api", "mesh30k-api", &["mesh30k-ledger", "mesh30k-core"]),
+    ("node/gateway", "mesh30k-gateway", &["mesh30k-api", "mesh30k-core", "mesh30k-ledger"]),
     (
         "node/arrival",
         "mesh30k-arrival",
@@ -41,6 +42,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         &[
             "mesh30k-arrival",
             "mesh30k-api",
+            "mesh30k-gateway",
             "mesh30k-arrival",
             "mesh30k-ledger",
             "mesh30k-p2p",
@@ -94,6 +96,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         "mesh30k",
         &[
             "mesh30k-api",
+            "mesh30k-gateway",
             "mesh30k-ledger",
             "mesh30k-core",
             "mesh30k-runtime",
