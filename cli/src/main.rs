@@ -64,6 +64,8 @@ enum Command {
     /// Start events and see how they arrived.
     #[command(subcommand)]
     Event(cmd::event::Event),
+    /// Be the tools of an assistant, by the Model Context Protocol.
+    Mcp(cmd::mcp::Mcp),
     /// Balances, payments, receipts.
     #[command(subcommand)]
     Ledger(cmd::ledger::Ledger),
@@ -119,6 +121,7 @@ fn main() -> std::process::ExitCode {
         Command::Network(command) => command.run(&session),
         Command::Mesh(command) => command.run(&session),
         Command::Event(command) => command.run(&session),
+        Command::Mcp(command) => command.run(&session),
         Command::Ledger(command) => command.run(&session),
         Command::Carbon(command) => command.run(&session),
         Command::Market(command) => command.run(&session),

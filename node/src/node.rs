@@ -31,7 +31,7 @@ use mesh30k_runtime::supervise::{end_process, spawn_restarted};
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{ApiParts, ApiState, LiveDesk, Member, Starting, compose_live};
+use crate::api::{ApiParts, ApiState, Buyer, LiveDesk, Member, Starting, compose_live};
 use crate::disk::{self, DiskTask};
 use crate::duties::{self, DutyParts};
 use crate::join::{HostProfile, Joined, Registrar};
@@ -165,6 +165,7 @@ impl Node {
             reachability::start(&foundation.ledger, &foundation.control, config.p2p.announce.clone(), &stop)?;
         let state = ApiState::new(ApiParts {
             findings: findings.clone(),
+            buyer: Buyer::new(api, identity.account()),
             ledger: foundation.ledger.clone(),
             control: foundation.control.clone(),
             metrics: metrics.clone(),

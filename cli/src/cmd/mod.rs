@@ -10,6 +10,7 @@ pub(crate) mod join;
 pub(crate) mod key;
 pub(crate) mod ledger;
 pub(crate) mod market;
+pub(crate) mod mcp;
 pub(crate) mod mesh;
 pub(crate) mod network;
 pub(crate) mod node;

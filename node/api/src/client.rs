@@ -4,6 +4,7 @@ pub mod carbon_book;
 pub mod events;
 pub mod operations;
 mod paths;
+mod purchases;
 pub mod tasks;
 pub mod wallet;
 

@@ -26,6 +26,7 @@ pub mod orders;
 pub mod parameters;
 pub mod problem;
 pub mod proposals;
+pub mod purchases;
 pub mod quotas;
 pub mod reserve;
 pub mod schedules;

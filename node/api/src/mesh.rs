@@ -119,6 +119,14 @@ pub struct FoundRow {
     pub energy: EnergySource,
 }
 
+impl FoundRow {
+    /// Of an attached agent, which has one.
+    #[must_use]
+    pub fn skill(&self) -> Option<mesh30k_core::attached::Skill> {
+        self.capabilities.iter().find_map(|word| word.parse().ok())
+    }
+}
+
 /// One row of `GET /v1/mesh/statistics`: a cluster, a sector or the mesh.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StatisticsRow {

@@ -13,6 +13,7 @@ mod mesh;
 mod page;
 mod problem;
 mod proofs;
+mod purchases;
 mod readiness;
 mod server;
 mod stakes;
@@ -25,6 +26,7 @@ mod trade;
 mod words;
 
 pub use live::{LiveDesk, compose_live};
+pub use purchases::Buyer;
 pub use server::{ServeError, serve};
 pub use starting::Starting;
 pub use state::{ApiParts, ApiState, Member};

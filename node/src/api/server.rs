@@ -14,7 +14,7 @@ use super::guard::{Guard, guard};
 use super::problem::ApiError;
 use super::state::ApiState;
 use super::{
-    carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, stakes, standing, status, tasks, trade,
+    carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, purchases, stakes, standing, status, tasks, trade,
 };
 
 /// Largest body of a request: a task's module and input in hexadecimal, with room to spare.
@@ -31,7 +31,7 @@ pub struct ServeError(#[from] io::Error);
 /// [`ServeError`] when the listener can't be used.
 pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
-    let app = protected(routes().with_state(state));
+    let app = protected(routes().with_state(state).merge(mesh30k_gateway::routes(listener.local_addr()?)));
     axum::serve(listener, app).with_graceful_shutdown(shutdown.cancelled_owned()).await?;
     Ok(())
 }
@@ -98,6 +98,7 @@ fn routes() -> Router<ApiState> {
         .route("/v1/tasks/{id}", get(tasks::show))
         .route("/v1/tasks/{id}/receipts", get(tasks::receipts))
         .route("/v1/reserve", get(tasks::reserve))
+        .merge(purchases::routes())
         .route("/v1/harness/releases", get(harness::releases))
         .route("/v1/harness/pauses", get(harness::pauses))
         .route("/v1/harness/tasks", get(harness::tasks))
@@ -117,7 +118,7 @@ pub(super) fn guarded(routes: Router) -> Router {
 async fn no_such_path(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(80).collect();
     ApiError::not_found(format!(
-        "there is no `{path}`; the paths begin with /v1/, /healthz, /readyz or /metrics; / is a page"
+        "there is no `{path}`; the paths begin with /v1/, /openai/v1/, /mcp, /healthz, /readyz or /metrics; / is a page"
     ))
 }
 

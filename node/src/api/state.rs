@@ -12,6 +12,7 @@ use mesh30k_runtime::telemetry::Metrics;
 
 use super::live::LiveDesk;
 use super::problem::ApiError;
+use super::purchases::Buyer;
 
 use mesh30k_grid::GridHandle;
 
@@ -40,6 +41,8 @@ pub struct ApiParts {
     pub control: Control,
     /// How others see this node.
     pub findings: Findings,
+    /// Spends from its own account.
+    pub buyer: Buyer,
     /// Counters.
     pub metrics: Metrics,
     /// The truth, on test networks.
@@ -77,6 +80,10 @@ impl ApiState {
 
     pub(super) fn finding(&self) -> Option<Finding> {
         self.0.findings.borrow().clone()
+    }
+
+    pub(super) fn buyer(&self) -> &Buyer {
+        &self.0.buyer
     }
 
     pub(super) fn metrics(&self) -> &Metrics {

@@ -30,7 +30,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("node/api", "mesh30k-api", &["mesh30k-ledger", "mesh30k-core"]),
-    ("node/gateway", "mesh30k-gateway", &["mesh30k-api", "mesh30k-core", "mesh30k-ledger"]),
+    ("node/gateway", "mesh30k-gateway", &["mesh30k-api", "mesh30k-core", "mesh30k-ledger", "mesh30k-runtime"]),
     (
         "node/arrival",
         "mesh30k-arrival",

@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# What the tests of /mcp and /openai/v1 run, each from its makers or from conda-forge: the official clients for Python and
+# JavaScript, llama.cpp's server and a small model. Needs python3, npm and micromamba; does nothing when all is there.
+set -euo pipefail
+tools=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+folder=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/clients
+wanted=$(cat "$tools/clients.sh" "$tools/small-model.py" | cksum)
+
+mkdir -p "$folder"
+if command -v flock >/dev/null; then
+    exec 9>"$folder.lock"
+    flock 9
+fi
+[ "$(cat "$folder/complete" 2>/dev/null)" != "$wanted" ] || exit 0
+for program in python3 npm micromamba; do
+    command -v "$program" >/dev/null || { echo "clients: $program is not installed" >&2; exit 1; }
+done
+rm -rf "$folder"
+mkdir "$folder"
+cd "$folder"
+
+{
+    micromamba create --yes --quiet --prefix "$folder/llama" --override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
+    npm install --prefix . --silent --no-audit --no-fund --ignore-scripts @modelcontextprotocol/client@2.6.0 openai@6.30.1
+} >&2 &
+others=$!
+trap wait EXIT
+python3 -m venv python
+python/bin/pip install --quiet --no-compile --disable-pip-version-check \
+    mcp==2.4.1 openai==3.76.1 gguf==0.19.0 huggingface_hub==2.8.0
+HF_HUB_DISABLE_PROGRESS_BARS=1 python/bin/python "$tools/small-model.py" smollm2.gguf
+wait "$others"
+
+# They start on this machine, and no test waits for Python to compile them.
+llama/bin/llama-server --version 2>/dev/null
+python/bin/python -c 'import mcp, openai.resources.chat'
+echo "$wanted" >complete

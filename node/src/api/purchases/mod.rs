@@ -1,0 +1,54 @@
+//! `/v1/purchases`: the node buys work from its own account, for whoever has a token that may spend.
+
+mod book;
+mod buyer;
+mod payer;
+
+use axum::extract::State;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use mesh30k_api::purchases::{BudgetAnswer, PurchaseRequest, PurchaseRow};
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::Hash;
+
+use super::bearer::Spending;
+use super::extract::{Body, Params, Segment, Wait};
+use super::problem::ApiError;
+use super::state::ApiState;
+
+pub use buyer::Buyer;
+
+pub(super) fn routes() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/purchases", post(buy))
+        .route("/v1/purchases/budget", get(budget))
+        .route("/v1/purchases/{id}", get(show))
+}
+
+async fn buy(
+    State(state): State<ApiState>,
+    Spending(token): Spending,
+    Body(request): Body<PurchaseRequest>,
+) -> Result<Json<PurchaseRow>, ApiError> {
+    let tokens = state.member()?.tokens.clone();
+    Ok(Json(state.buyer().buy(tokens, token, request).await?.row()))
+}
+
+async fn show(
+    State(state): State<ApiState>,
+    Spending(token): Spending,
+    Segment(id): Segment<Hash>,
+    Params(wait): Params<Wait>,
+) -> Result<Json<PurchaseRow>, ApiError> {
+    let mut purchase = state.buyer().purchase(token, id).await?;
+    let _ = tokio::time::timeout(wait.duration(), purchase.ended()).await;
+    Ok(Json(purchase.row()))
+}
+
+async fn budget(State(state): State<ApiState>, Spending(token): Spending) -> Result<Json<BudgetAnswer>, ApiError> {
+    let row = state.member()?.tokens.row(token).ok_or_else(|| ApiError::unauthorized("this token was revoked"))?;
+    let account = state.buyer().account();
+    let held = state.ledger().read(|state| query::account(state, &account));
+    let balance_uftns = held.map_err(|error| ApiError::internal(&error))?.unwrap_or_default().balance;
+    Ok(Json(BudgetAnswer { account, balance_uftns, limit_uftns: row.limit_uftns, spent_uftns: row.spent_uftns }))
+}
