@@ -4,6 +4,7 @@
 mod accounts;
 mod carbon;
 mod chaos;
+mod clients;
 mod edges;
 mod fixtures;
 mod founding;

@@ -1,0 +1,119 @@
+"""What the book promises beyond its examples, seen through the official clients. mod.rs sets the scene."""
+
+import asyncio
+import os
+import subprocess
+
+import httpx2
+import openai
+from mcp import Client, StdioServerParameters
+from mcp.client.streamable_http import streamable_http_client
+
+API = os.environ["MESH30K_API"]
+CHAT = {"model": "smollm2", "messages": [{"role": "user", "content": "What is the capital of France?"}], "max_tokens": 3}
+
+
+def shell(command):
+    return subprocess.check_output(command, shell=True, text=True).strip()
+
+
+def bearer(token):
+    return {"Authorization": f"Bearer {token}"}
+
+
+def spent(token):
+    return httpx2.get(f"{API}/v1/purchases/budget", headers=bearer(token)).json()["spent_uftns"]
+
+
+def same(found, wanted):
+    assert found == wanted, f"{found!r}, wanted {wanted!r}"
+
+
+def chat(token, **options):
+    return openai.OpenAI(base_url=f"{API}/openai/v1", api_key=token).chat.completions.create(**CHAT | options)
+
+
+def refused(status, words, token, **options):
+    try:
+        raise AssertionError(f"answered: {chat(token, **options)}")
+    except openai.APIStatusError as error:
+        assert error.status_code == status and words in error.message, error
+
+
+async def call(mesh, tool, **arguments):
+    """What a tool comes to in the end, or its refusal as text."""
+    result = await mesh.call_tool(tool, arguments)
+    if result.is_error:
+        return result.content[0].text
+    answer = result.structured_content
+    return await call(mesh, "wait", id=answer["id"]) if answer.get("state") == "working" else answer
+
+
+async def done(mesh, tool, **arguments):
+    answer = await call(mesh, tool, **arguments)
+    assert isinstance(answer, dict), f"{tool}: {answer}"
+    return answer
+
+
+def a_repeated_chat_is_paid_once_and_a_refused_one_never():
+    token, poor = shell("mesh30k token new once --spend 5"), shell("mesh30k token new poor --spend 0.001")
+    key = {"Idempotency-Key": "first"}
+    reply = chat(token, extra_headers=key)
+    same((reply.choices[0].finish_reason, reply.usage.completion_tokens), ("length", 3))
+    text, _, usage = chat(token, extra_headers=key, stream=True, stream_options={"include_usage": True})
+    same((text.id, text.choices[0].delta.content, usage.usage), (reply.id, reply.choices[0].message.content, reply.usage))
+    refused(409, "something else", token, extra_headers=key, seed=1)
+    refused(404, "called nobody", token, model="nobody")
+    refused(400, "`n`", token, n=2)
+    refused(403, "other origins", token, extra_headers={"Origin": "http://evil.example"})
+    refused(401, "token", "guessed")
+    refused(402, "0.001000 FTNS", poor)
+    same((spent(token), spent(poor)), (reply.mesh30k["cost_uftns"], 0))
+    same(httpx2.get(f"{API}/v1/purchases/{reply.id.removeprefix('chatcmpl-')}", headers=bearer(poor)).status_code, 404)
+    shell("mesh30k token revoke once")
+    refused(401, "token", token)
+
+
+async def tasks_side_by_side_are_paid_once_each_and_a_failed_one_costs_fees():
+    token = shell("mesh30k token new many --spend 5")
+    http = httpx2.AsyncClient(headers=bearer(token), timeout=60)
+    async with http, Client(streamable_http_client(f"{API}/mcp", http_client=http)) as mesh:
+        tasks = await asyncio.gather(*(done(mesh, "submit", agent="echo", input=x, request_id=x) for x in "abca"))
+        same([task["output"].strip() for task in tasks], list("abca"))
+        same(tasks[3], tasks[0])
+        cost = sum(task["bill"]["cost_uftns"] for task in tasks[:3])
+        same(spent(token), cost)
+        failure = await call(mesh, "ask", agent="echo", question="fail")
+        assert "not done" in failure and 0 < spent(token) - cost < 10_000, (failure, spent(token), cost)
+        return (await done(mesh, "balance"))["account"]
+
+
+async def an_older_client_without_a_token_does_what_is_free(account):
+    server = StdioServerParameters(command="mesh30k", args=["mcp"], env=dict(os.environ))
+    async with Client(server, mode="legacy") as mesh:
+        tools = (await mesh.list_tools()).tools
+        same([tool.name for tool in tools if not tool.annotations.read_only_hint], ["ask", "council", "submit"])
+        for arguments, words in [({"question": "a"}, "token"), ({}, "`question`")]:
+            refusal = await call(mesh, "ask", **arguments)
+            assert words in refusal, refusal
+        council = await done(mesh, "council", question="yes", seconds=4)
+        assert [group["answer"].strip() for group in council["groups"]] == ["yes"], council
+        assert (await done(mesh, "carbon"))["countries"]
+
+        async def ftns():
+            return (await done(mesh, "balance", account=account))["balance_uftns"] / 1e6
+
+        before = await ftns()
+        command = (await done(mesh, "pay_command", to=account, ftns="1000"))["command"]
+        same(round(await ftns() - before, -3), 0)
+        shell(command.replace("KEY", "alice"))
+        same(round(await ftns() - before, -3), 1000)
+
+
+async def main():
+    account = await tasks_side_by_side_are_paid_once_each_and_a_failed_one_costs_fees()
+    await an_older_client_without_a_token_does_what_is_free(account)
+
+
+a_repeated_chat_is_paid_once_and_a_refused_one_never()
+asyncio.run(main())
