@@ -33,5 +33,5 @@ wait "$others"
 
 # They start on this machine, and no test waits for Python to compile them.
 llama/bin/llama-server --version 2>/dev/null
-python/bin/python -c 'import mcp, openai.resources.chat'
+PYTHONDONTWRITEBYTECODE='' python/bin/python -c 'import httpcore2, mcp, openai.resources.chat'
 echo "$wanted" >complete

@@ -4,7 +4,7 @@ use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, TxId, Uftns};
 use serde::{Deserialize, Serialize};
 
-/// `POST /v1/purchases`. The cheapest agent that is as wanted sets the price.
+/// `POST /v1/purchases`. The cheapest agent that is as wanted sets the most that is paid.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PurchaseRequest {

@@ -22,6 +22,9 @@ use crate::attached::Tokens;
 const INPUT_BYTES_MAX: usize = 512 << 10;
 /// The longest answer of a model that is paid for.
 const ANSWER_TOKENS_MAX: u64 = 4_096;
+/// The carbon charge grows with time, whatever the price, and work whose charge is not covered is lost. At the default price of carbon this
+/// is 10 g: six minutes of 250 W at 400 g a kWh.
+const RESERVE_MIN: Uftns = Uftns::ftns(1);
 /// Less than the ten minutes after which OpenAI's clients ask again, and would pay again.
 const INFER_DEADLINE_MS: u64 = 540_000;
 
@@ -89,7 +92,7 @@ impl Buyer {
         let (mut order, account) = (order_of(&client, request)?, self.account());
         let module = order.module.hash().map_err(not_now)?;
         let advised = advised_reserve(&client, &account, order.amount_per_part, &module).map_err(not_now)?;
-        order.reserve_per_part = Some(advised.max(order.amount_per_part));
+        order.reserve_per_part = Some(advised.max(RESERVE_MIN));
         let (balance, most) = (client.account(&account).map_err(not_now)?.balance_uftns, most_cost(&order));
         if balance < most {
             return Err(ApiError::refused(format!(

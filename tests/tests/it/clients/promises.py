@@ -67,7 +67,7 @@ def a_repeated_chat_is_paid_once_and_a_refused_one_never():
     refused(400, "`n`", token, n=2)
     refused(403, "other origins", token, extra_headers={"Origin": "http://evil.example"})
     refused(401, "token", "guessed")
-    refused(402, "0.001000 FTNS", poor)
+    refused(422, "0.001000 FTNS", poor)
     same((spent(token), spent(poor)), (reply.mesh30k["cost_uftns"], 0))
     same(httpx2.get(f"{API}/v1/purchases/{reply.id.removeprefix('chatcmpl-')}", headers=bearer(poor)).status_code, 404)
     shell("mesh30k token revoke once")
