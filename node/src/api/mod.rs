@@ -3,6 +3,7 @@
 mod agents;
 mod bearer;
 mod carbon;
+mod councils;
 mod events;
 mod extract;
 mod gov;

@@ -2,9 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod accounts;
+mod agents;
 mod carbon;
 mod chaos;
 mod clients;
+mod council;
 mod edges;
 mod fixtures;
 mod founding;
