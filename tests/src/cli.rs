@@ -59,12 +59,6 @@ impl Shell {
             .with("MESH30K_PASSPHRASE", passphrase.trim())
     }
 
-    /// Runs this program in the place of `mesh30k`.
-    #[must_use]
-    pub fn running(self, program: &Path) -> Self {
-        Self { program: program.to_owned(), ..self }
-    }
-
     /// Where its commands run.
     #[must_use]
     pub fn home(&self) -> &Path {

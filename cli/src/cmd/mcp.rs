@@ -11,7 +11,7 @@ use crate::session::Session;
 #[derive(Args)]
 #[command(after_help = "Example: MESH30K_TOKEN=$(cat assistant.token) mesh30k mcp")]
 pub(crate) struct Mcp {
-    /// What `token new` printed; without one nothing can be bought. Prefer the variable: other users can read arguments.
+    /// What `token new` printed; without one no agent works. Prefer the variable: other users can read arguments.
     #[arg(long, env = "MESH30K_TOKEN", hide_env_values = true)]
     token: Option<String>,
 }

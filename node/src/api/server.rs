@@ -14,8 +14,8 @@ use super::guard::{Guard, guard};
 use super::problem::ApiError;
 use super::state::ApiState;
 use super::{
-    agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, purchases, stakes, standing, status, tasks,
-    tokens, trade, work,
+    agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, purchases, stakes, standing,
+    status, tasks, tokens, trade, work,
 };
 
 /// Largest body of a request: a task's module and input in hexadecimal, with room to spare.

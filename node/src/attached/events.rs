@@ -35,7 +35,8 @@ impl Programs for EventPrograms {
 
     fn offer(&self, EventWork { seat, input, target_us, cue }: EventWork) -> Result<(), Absence> {
         let offered = self.attached.offer(seat.agent, Offer::of_event(seat.event, target_us, input));
-        let mut pending = offered.map_err(|error| if error == WorkError::Busy { Absence::Busy } else { Absence::NoProgram })?;
+        let mut pending =
+            offered.map_err(|error| if error == WorkError::Busy { Absence::Busy } else { Absence::NoProgram })?;
         let (arrival, _entered) = (self.arrival.clone(), self.runtime.enter());
         spawn("event-work", async move {
             tokio::select! {

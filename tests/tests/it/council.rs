@@ -129,7 +129,8 @@ fn an_effect_happens_at_t(shell: &Shell, lamp: AgentId) {
         let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
         targets_us.push(output["report"]["at_us"].as_i64().unwrap());
         let acted_us = |number| lamp_line(shell, &format!("green-{number} ")).ok()?.parse::<i64>().ok();
-        let errors_us: Vec<i64> = (0_u32..).zip(&targets_us).filter_map(|(number, at_us)| Some(acted_us(number)? - at_us)).collect();
+        let errors_us: Vec<i64> =
+            (0_u32..).zip(&targets_us).filter_map(|(number, at_us)| Some(acted_us(number)? - at_us)).collect();
         println!("effects {errors_us:?} us after T");
         let is_met = output["report"]["ready"] == 1 && errors_us.iter().any(|us| us.abs() <= WINDOW_US);
         if is_met { Ok(()) } else { Err(format!("{errors_us:?} us after T; {output}")) }
@@ -158,14 +159,18 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
     let attached = shell.does(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
     let attached: AttachAnswer = serde_json::from_str(&attached).unwrap();
     let eve = mesh.api(convener).with_token(&attached.token);
-    let request = CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
+    let request =
+        CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
     let agents = wait_until("six programs are there", PATIENCE, || {
         let agents = councils::plan(&eve, &request).map_err(|error| error.to_string())?.agents;
         if agents.len() == 6 { Ok(agents) } else { Err(format!("{agents:?}")) }
     });
-    let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request }).unwrap().council;
+    let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request })
+        .unwrap()
+        .council;
     let job: Job = eve.post("/v1/work/next?wait_ms=25000", &()).unwrap();
-    let say = |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
+    let say =
+        |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
     assert_eq!([refusal(say("done", "first")), refusal(say("ready", "second"))], [None, Some(409)]);
     let sealed = wait_until("the list is closed", PATIENCE, || {
         let report: CouncilReport = eve.get(&format!("/v1/councils/{id}")).unwrap();

@@ -120,7 +120,10 @@ mod tests {
             assert_eq!(tool.input_schema["type"], "object", "{tool:?}");
             let arguments = tool.input_schema["properties"].as_object().unwrap();
             assert!(arguments.values().all(|argument| argument["description"].is_string()), "{tool:?}");
-            assert!(include_str!("../../../../docs/operating/mcp.md").contains(&format!("`{}`", tool.name)), "{tool:?}");
+            assert!(
+                include_str!("../../../../docs/operating/mcp.md").contains(&format!("`{}`", tool.name)),
+                "{tool:?}"
+            );
         }
     }
 }

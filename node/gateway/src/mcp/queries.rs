@@ -78,7 +78,8 @@ impl Tool for Carbon {
 
     fn call(self, node: &ApiClient) -> Result<Value, Refusal> {
         let query = self.country.map(|country| format!("?region={country}")).unwrap_or_default();
-        let IntensityAnswer { mut regions, hosts, table_source, .. } = node.get(&format!("/v1/carbon/intensity{query}"))?;
+        let IntensityAnswer { mut regions, hosts, table_source, .. } =
+            node.get(&format!("/v1/carbon/intensity{query}"))?;
         regions.retain(|row| self.country.is_some() || hosts.contains(&row.region));
         regions.sort_by_key(|row| row.mg_per_kwh);
         Ok(json!({ "countries": regions, "table_source": table_source }))

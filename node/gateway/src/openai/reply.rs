@@ -21,7 +21,8 @@ impl Reply<'_> {
 
     /// As server-sent events. The text is one chunk: a receipt is for a whole output, and none travels before it.
     pub(super) fn events(&self) -> String {
-        let chunk = |choices: &[Value], usage| format!("data: {}\n\n", self.object("chat.completion.chunk", choices, usage));
+        let chunk =
+            |choices: &[Value], usage| format!("data: {}\n\n", self.object("chat.completion.chunk", choices, usage));
         let mut events = chunk(&[json!({ "index": 0, "delta": self.message(), "finish_reason": null })], None);
         events += &chunk(&[json!({ "index": 0, "delta": {}, "finish_reason": self.finish_reason() })], None);
         if self.request.streams_usage() {

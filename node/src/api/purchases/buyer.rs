@@ -54,7 +54,12 @@ impl Buyer {
     }
 
     /// Begins a purchase, or finds the one that the request repeats.
-    pub(super) async fn buy(&self, tokens: Tokens, token: Hash, request: PurchaseRequest) -> Result<Purchase, ApiError> {
+    pub(super) async fn buy(
+        &self,
+        tokens: Tokens,
+        token: Hash,
+        request: PurchaseRequest,
+    ) -> Result<Purchase, ApiError> {
         let (sender, state) = watch::channel(PurchaseState::Working);
         let asked = serde_json::to_vec(&request).map_err(|error| ApiError::internal(&error))?;
         let purchase = Purchase { id: id_of(token, &request)?, token, request: Hash::of(&asked), state };
@@ -112,7 +117,10 @@ fn order_of(client: &ApiClient, request: PurchaseRequest) -> Result<TaskOrder, A
         return Err(ApiError::too_large(format!("the input has {bytes} bytes, at most {INPUT_BYTES_MAX} are taken")));
     }
     let sellers = client.sellers(skill).map_err(not_now)?;
-    let cheapest = sellers.iter().filter(|row| name.is_none() || row.name == name).find_map(|row| Some((row.skill()?, Uftns(row.price_uftns))));
+    let cheapest = sellers
+        .iter()
+        .filter(|row| name.is_none() || row.name == name)
+        .find_map(|row| Some((row.skill()?, Uftns(row.price_uftns))));
     let Some((skill, price)) = cheapest else {
         let called = name.map(|name| format!(" called {name}")).unwrap_or_default();
         let able = skill.map(|skill| format!(" that can {skill}")).unwrap_or_default();

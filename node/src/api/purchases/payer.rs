@@ -41,7 +41,9 @@ impl Payer {
         // An escrow is named by the transaction that opened it.
         let opening = self.fee(escrow);
         match self.work(order, escrow) {
-            Ok(PartResult { agent, output, usage, energy_mj, energy_method, carbon_ug, price_uftns, release, .. }) => {
+            Ok(PartResult {
+                agent, output, usage, energy_mj, energy_method, carbon_ug, price_uftns, release, ..
+            }) => {
                 let cost_uftns = sum([opening, Uftns(price_uftns), self.fee(release)]);
                 let bill = Bill { agent, cost_uftns, energy_mj, energy_method, carbon_ug, payment: release };
                 let output = String::from_utf8_lossy(&output).into_owned();

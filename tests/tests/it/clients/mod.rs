@@ -1,18 +1,17 @@
 //! The official clients of MCP and of OpenAI buy from a real model on another node, by the commands of the book.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs};
 
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::program::program;
 use mesh30k_tests::wait::wait_until;
 
 const START_MAX: Duration = Duration::from_secs(60);
-/// Short answers, always the same, on one core. Larger batches go through BLAS, which is slower for so small a model.
+/// On one core, and the small context ends an answer that rambles. Larger batches go through BLAS, which is slower for so small a model.
 const MODEL_SERVER: &str = "exec llama-server --model installed/smollm2.gguf --alias smollm2 --port 0 --threads 1 \
-                            --parallel 1 --ctx-size 1024 --ubatch-size 16 --temp 0 --predict 16";
+                            --parallel 1 --ctx-size 256 --ubatch-size 16 --temp 0";
 
 #[test]
 fn official_clients_buy_from_a_real_model_as_the_book_says() {
@@ -20,7 +19,7 @@ fn official_clients_buy_from_a_real_model_as_the_book_says() {
         eprintln!("NOT TESTED: MCP and /openai/v1, for the official clients are not here (.tools/clients.sh)");
         return;
     };
-    let setup = Setup { mesh: TestMesh::start(2, 1, 24), home: tempfile::tempdir().unwrap(), installed };
+    let setup = Setup { mesh: TestMesh::start(2, 1, 4), home: tempfile::tempdir().unwrap(), installed };
     let _agents = setup.attach();
 
     let said = setup.follow("openai", include_str!("../../../../docs/operating/openai.md"));
@@ -31,9 +30,9 @@ fn official_clients_buy_from_a_real_model_as_the_book_says() {
     for wanted in ["Paris", r#""payment":"#, r#""name":"smollm2""#, r#""limit_uftns":5000000"#] {
         assert!(said.contains(wanted), "`{wanted}` is not in: {said}");
     }
-    let bash = setup.bash("promises", 1);
-    fs::write(bash.home().join("promises.py"), include_str!("promises.py")).unwrap();
-    succeeds(&bash, "exec python3 promises.py");
+    let shell = setup.shell("promises", 1);
+    fs::write(shell.home().join("promises.py"), include_str!("promises.py")).unwrap();
+    succeeds(&shell, "exec python3 promises.py");
 }
 
 /// Where `.tools/clients.sh` has put everything, if it has.
@@ -50,31 +49,29 @@ struct Setup {
 
 impl Setup {
     /// A terminal in a folder of its own, beside this node.
-    fn bash(&self, name: &str, node: u32) -> Shell {
+    fn shell(&self, name: &str, node: u32) -> Shell {
         let home = self.home.path().join(name);
         fs::create_dir(&home).unwrap();
         std::os::unix::fs::symlink(&self.installed, home.join("installed")).unwrap();
         std::os::unix::fs::symlink("installed/node_modules", home.join("node_modules")).unwrap();
-        let (binary, installed, path) = (program(), self.installed.display(), env::var("PATH").unwrap());
-        let binaries = binary.parent().unwrap().display();
+        let (installed, path) = (self.installed.display(), env::var("PATH").unwrap());
         Shell::of(&home, &self.mesh)
-            .running(Path::new("bash"))
-            .with("PATH", &format!("{binaries}:{installed}/python/bin:{installed}/llama/bin:{path}"))
+            .with("PATH", &format!("{installed}/python/bin:{installed}/llama/bin:{path}"))
             .with("MESH30K_API", &self.mesh.node(node).api_url())
             .with("no_proxy", "127.0.0.1")
     }
 
     /// The model at node 2, and at node 1 a program that repeats whatever is not "fail".
     fn attach(&self) -> [Background; 3] {
-        let server = self.bash("server", 2).start(&["-c", MODEL_SERVER]);
-        let echo = self.bash("echo", 1).start(&["-c", "exec mesh30k agent attach echo --no-trial -- grep -vx fail"]);
+        let server = self.shell("server", 2).paste("job", MODEL_SERVER);
+        let echo = self.shell("echo", 1).paste("job", "exec mesh30k agent attach echo --no-trial -- grep -vx fail");
         let url = wait_until("the model is loaded", START_MAX, || {
             let said = server.said();
             let url = said.split_once("server is listening on ").and_then(|(_, rest)| rest.split_once('\n'));
             url.map(|(url, _)| url.to_owned()).ok_or(said)
         });
         let attach = format!("exec mesh30k agent attach --model smollm2 --server {url} --no-trial");
-        let model = self.bash("model", 2).start(&["-c", &attach]);
+        let model = self.shell("model", 2).paste("job", &attach);
         wait_until("node 1 knows both agents", START_MAX, || match self.mesh.api(1).sellers(None) {
             Ok(rows) if rows.iter().filter(|row| row.name.is_some()).count() == 2 => Ok(()),
             other => Err(format!("{other:?}\n{}\n{}", echo.said(), model.said())),
@@ -84,21 +81,21 @@ impl Setup {
 
     /// Saves the programs of a page under the names in their first lines, and runs its commands.
     fn follow(&self, name: &str, page: &str) -> String {
-        let (bash, mut commands) = (self.bash(name, 1), String::new());
+        let (shell, mut commands) = (self.shell(name, 1), String::new());
         let page = page.replace("http://127.0.0.1:7400", &self.mesh.node(1).api_url());
         for block in page.split("```").skip(1).step_by(2) {
             match block.split_once('\n').unwrap() {
                 ("sh", lines) => commands += lines,
                 ("json", text) => drop(serde_json::from_str::<serde_json::Value>(text).unwrap()),
-                (_, code) => fs::write(bash.home().join(code.split_whitespace().nth(1).unwrap()), code).unwrap(),
+                (_, code) => fs::write(shell.home().join(code.split_whitespace().nth(1).unwrap()), code).unwrap(),
             }
         }
-        succeeds(&bash, &commands)
+        succeeds(&shell, &commands)
     }
 }
 
-fn succeeds(bash: &Shell, commands: &str) -> String {
-    let answer = bash.run(&["-ec", commands]);
+fn succeeds(shell: &Shell, commands: &str) -> String {
+    let answer = shell.paste("job", commands).ended();
     assert_eq!(answer.code, Some(0), "{commands}\n{}\n{}", answer.stdout, answer.stderr);
     answer.stdout
 }

@@ -83,12 +83,14 @@ async def tasks_side_by_side_are_paid_once_each_and_a_failed_one_costs_fees():
         same(tasks[3], tasks[0])
         cost = sum(task["bill"]["cost_uftns"] for task in tasks[:3])
         same(spent(token), cost)
+        council = await done(mesh, "council", question="yes", seconds=4)
+        assert [group["answer"].strip() for group in council["groups"]] == ["yes"], council
         failure = await call(mesh, "ask", agent="echo", question="fail")
         assert "not done" in failure and 0 < spent(token) - cost < 10_000, (failure, spent(token), cost)
         return (await done(mesh, "balance"))["account"]
 
 
-async def an_older_client_without_a_token_does_what_is_free(account):
+async def an_older_client_without_a_token_only_looks(account):
     server = StdioServerParameters(command="mesh30k", args=["mcp"], env=dict(os.environ))
     async with Client(server, mode="legacy") as mesh:
         tools = (await mesh.list_tools()).tools
@@ -96,8 +98,6 @@ async def an_older_client_without_a_token_does_what_is_free(account):
         for arguments, words in [({"question": "a"}, "token"), ({}, "`question`")]:
             refusal = await call(mesh, "ask", **arguments)
             assert words in refusal, refusal
-        council = await done(mesh, "council", question="yes", seconds=4)
-        assert [group["answer"].strip() for group in council["groups"]] == ["yes"], council
         assert (await done(mesh, "carbon"))["countries"]
 
         async def ftns():
@@ -112,7 +112,7 @@ async def an_older_client_without_a_token_does_what_is_free(account):
 
 async def main():
     account = await tasks_side_by_side_are_paid_once_each_and_a_failed_one_costs_fees()
-    await an_older_client_without_a_token_does_what_is_free(account)
+    await an_older_client_without_a_token_only_looks(account)
 
 
 a_repeated_chat_is_paid_once_and_a_refused_one_never()
