@@ -10,7 +10,7 @@ use crate::output::{self, Lines};
 use crate::supervise;
 
 /// Crates that say far more at `info` than an operator wants; they begin at the level given here.
-const QUIET: [(&str, &str); 8] = [
+const QUIET: [(&str, &str); 9] = [
     ("openraft", "warn"),
     ("libp2p", "warn"),
     ("libp2p_swarm", "warn"),
@@ -19,6 +19,7 @@ const QUIET: [(&str, &str); 8] = [
     ("yamux", "warn"),
     ("multistream_select", "warn"),
     ("hyper", "warn"),
+    ("rmcp", "warn"),
 ];
 
 /// How a node logs: section `log` of its configuration.
