@@ -47,10 +47,13 @@ fn five_programs_answer_alone_and_are_revealed_together() {
     }
     let said = programs.each_ref().map(|(_, program)| program.said()).concat();
     assert!(said.contains("before T"), "no attach ended with an event: {said}");
-    wait_for_line(&shell, "lamp is ready");
+    wait_until("the lamp is ready", PATIENCE, || lamp_line(&shell, "lamp is ready"));
 
     let calls = || fs::read_to_string(home.path().join("ada/calls")).unwrap().lines().count();
-    shell.does("event cascade");
+    wait_until("an ordinary event", PATIENCE, || {
+        let answer = shell.run(&["event", "cascade"]);
+        if answer.code == Some(0) { Ok(()) } else { Err(format!("{answer:?}")) }
+    });
     assert!(calls() <= 2, "{} calls: its trials called it, and a probe or an ordinary event too", calls());
 
     let report = revealed_together(&shell);
@@ -82,10 +85,6 @@ fn lamp_line(shell: &Shell, begin: &str) -> Result<String, String> {
     let printed = fs::read_to_string(shell.home().join("lamp.out")).unwrap();
     let rest = printed.lines().find_map(|line| line.strip_prefix(begin)).map(str::to_owned);
     rest.ok_or(printed)
-}
-
-fn wait_for_line(shell: &Shell, begin: &str) {
-    wait_until(begin, PATIENCE, || lamp_line(shell, begin));
 }
 
 fn council(shell: &Shell, question: &str) -> Result<CouncilReport, String> {
