@@ -39,9 +39,7 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
 
 fn routes() -> Router<ApiState> {
     page::routes()
-        .merge(agents::routes())
-        .merge(tokens::routes())
-        .merge(work::routes())
+        .merge(attached_routes())
         .route("/healthz", get(status::health))
         .route("/readyz", get(status::ready))
         .route("/metrics", get(status::metrics))
@@ -103,11 +101,15 @@ fn routes() -> Router<ApiState> {
         .route("/v1/tasks/{id}", get(tasks::show))
         .route("/v1/tasks/{id}/receipts", get(tasks::receipts))
         .route("/v1/reserve", get(tasks::reserve))
-        .merge(purchases::routes())
         .route("/v1/harness/releases", get(harness::releases))
         .route("/v1/harness/pauses", get(harness::pauses))
         .route("/v1/harness/tasks", get(harness::tasks))
         .route("/v1/harness/tasks/{name}/panic", post(harness::panic))
+}
+
+/// Attached agents, and who has them work.
+fn attached_routes() -> Router<ApiState> {
+    Router::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(purchases::routes())
 }
 
 /// What holds for every route: who may ask, how much, and how it is told that a path or method does not exist.
