@@ -37,7 +37,7 @@ def refused(status, words, token, **options):
     try:
         raise AssertionError(f"answered: {chat(token, **options)}")
     except openai.APIStatusError as error:
-        assert error.status_code == status and words in error.message, error
+        assert error.status_code == status and words in error.response.text, (error, error.response.text)
 
 
 async def call(mesh, tool, **arguments):
