@@ -92,11 +92,7 @@ fn routes() -> Router<ApiState> {
         .route("/v1/contributions/{evidence}", get(standing::contribution))
         .route("/v1/quotas", get(market::quota_offers))
         .route("/v1/quotas/{account}", get(market::quota))
-        .merge(super::councils::routes())
-        .route("/v1/events/plan", post(events::plan))
-        .route("/v1/events", get(events::list).post(events::start))
-        .route("/v1/events/{id}", get(events::report))
-        .route("/v1/events/{id}/gather", get(events::gather))
+        .merge(event_routes())
         .route("/v1/tasks/dispatch", post(tasks::dispatch))
         .route("/v1/tasks/{id}", get(tasks::show))
         .route("/v1/tasks/{id}/receipts", get(tasks::receipts))
@@ -110,6 +106,14 @@ fn routes() -> Router<ApiState> {
 /// Attached agents, and who has them work.
 fn attached_routes() -> Router<ApiState> {
     Router::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(purchases::routes())
+}
+
+fn event_routes() -> Router<ApiState> {
+    super::councils::routes()
+        .route("/v1/events/plan", post(events::plan))
+        .route("/v1/events", get(events::list).post(events::start))
+        .route("/v1/events/{id}", get(events::report))
+        .route("/v1/events/{id}/gather", get(events::gather))
 }
 
 /// What holds for every route: who may ask, how much, and how it is told that a path or method does not exist.
