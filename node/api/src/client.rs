@@ -5,6 +5,7 @@ pub mod councils;
 pub mod events;
 pub mod operations;
 mod paths;
+mod purchases;
 pub mod tasks;
 pub mod wallet;
 

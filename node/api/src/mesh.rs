@@ -1,6 +1,6 @@
 //! `/v1/mesh`: sectors, clusters and agents, and what the impedance registry knows of them.
 
-use mesh30k_core::attached::AgentName;
+use mesh30k_core::attached::{AgentName, Skill};
 use mesh30k_core::registry::{EnergySource, Extreme};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
 use serde::{Deserialize, Serialize};
@@ -120,6 +120,14 @@ pub struct FoundRow {
     pub region: Region,
     /// What feeds it.
     pub energy: EnergySource,
+}
+
+impl FoundRow {
+    /// Of an attached agent, which has one.
+    #[must_use]
+    pub fn skill(&self) -> Option<Skill> {
+        self.capabilities.iter().find_map(|word| word.parse().ok())
+    }
 }
 
 /// One row of `GET /v1/mesh/statistics`: a cluster, a sector or the mesh.

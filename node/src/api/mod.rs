@@ -16,6 +16,7 @@ mod mesh;
 mod page;
 mod problem;
 mod proofs;
+mod purchases;
 mod readiness;
 mod server;
 mod stakes;
@@ -30,6 +31,7 @@ mod words;
 mod work;
 
 pub use live::{LiveDesk, compose_live};
+pub use purchases::Buyer;
 pub use server::{ServeError, serve};
 pub use starting::Starting;
 pub use state::{ApiParts, ApiState, Member};

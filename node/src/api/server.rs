@@ -14,8 +14,8 @@ use super::guard::{Guard, guard};
 use super::problem::ApiError;
 use super::state::ApiState;
 use super::{
-    agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, stakes, standing, status, tasks,
-    tokens, trade, work,
+    agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, purchases, stakes, standing,
+    status, tasks, tokens, trade, work,
 };
 
 /// Largest body of a request.
@@ -32,16 +32,14 @@ pub struct ServeError(#[from] io::Error);
 /// [`ServeError`] when the listener can't be used.
 pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
-    let app = protected(routes().with_state(state));
+    let app = protected(routes().with_state(state).merge(mesh30k_gateway::routes(listener.local_addr()?)));
     axum::serve(listener, app).with_graceful_shutdown(shutdown.cancelled_owned()).await?;
     Ok(())
 }
 
 fn routes() -> Router<ApiState> {
     page::routes()
-        .merge(agents::routes())
-        .merge(tokens::routes())
-        .merge(work::routes())
+        .merge(attached_routes())
         .route("/healthz", get(status::health))
         .route("/readyz", get(status::ready))
         .route("/metrics", get(status::metrics))
@@ -105,6 +103,11 @@ fn routes() -> Router<ApiState> {
         .route("/v1/harness/tasks/{name}/panic", post(harness::panic))
 }
 
+/// Attached agents, and who has them work.
+fn attached_routes() -> Router<ApiState> {
+    Router::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(purchases::routes())
+}
+
 fn event_routes() -> Router<ApiState> {
     super::councils::routes()
         .route("/v1/events/plan", post(events::plan))
@@ -126,7 +129,7 @@ pub(super) fn guarded(routes: Router) -> Router {
 async fn no_such_path(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(80).collect();
     ApiError::not_found(format!(
-        "there is no `{path}`; the paths begin with /v1/, /healthz, /readyz or /metrics; / is a page"
+        "there is no `{path}`; the paths begin with /v1/, /openai/v1/, /mcp, /healthz, /readyz or /metrics; / is a page"
     ))
 }
 

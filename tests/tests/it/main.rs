@@ -5,6 +5,7 @@ mod accounts;
 mod agents;
 mod carbon;
 mod chaos;
+mod clients;
 mod council;
 mod edges;
 mod fixtures;
