@@ -7,7 +7,7 @@
 # The crate would compile more than 300 files one by one; unity chunks (many sources in one unit) parse each header
 # once and take a fraction of the time. Defines and flags are those of the crate's build.rs for linux with the feature lz4.
 # Without this library `cargo build` works as well: the crate then compiles RocksDB itself.
-# Knobs: CXX (compiler), MESH30K_JOBS (parallel units), XDG_CACHE_HOME.
+# Knobs: CXX (compiler), MESH30K_MARCH (for other machines than this one), MESH30K_JOBS (parallel units), XDG_CACHE_HOME.
 set -euo pipefail
 
 chunks=24
@@ -56,7 +56,7 @@ version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); 
 # Name, version and target: a library made by another compiler must never be linked by mistake.
 compiler_id=$("$cxx" --version | head -n 1 | tr -cs 'A-Za-z0-9._' '-' | cut -c 1-48 | sed 's/-*$//')-$("$cxx" -dumpmachine)
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k"
-target="$cache/rocksdb-$version-$compiler_id"
+target="$cache/rocksdb-$version-$compiler_id${MESH30K_MARCH:+-$MESH30K_MARCH}"
 
 print_env() {
     if [ "$want_env" = yes ]; then
@@ -101,10 +101,15 @@ trap 'exit 130' INT TERM
 FLAGS="-std=c++20 -O2 -fPIC -w -include cstdint -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION"
 FLAGS="$FLAGS -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT"
 FLAGS="$FLAGS -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT"
-# CRC32C in hardware; the library stays on the machine that built it, so its processor decides.
-for pair in sse4_2:-msse4.2 pclmulqdq:-mpclmul; do
-    if grep -qw "${pair%%:*}" /proc/cpuinfo; then FLAGS="$FLAGS ${pair#*:}"; fi
-done
+if [ -n "${MESH30K_MARCH:-}" ]; then
+    # For a release: nothing of this machine gets in, and the linker can leave out what is never called.
+    FLAGS="$FLAGS -march=$MESH30K_MARCH -ffile-prefix-map=$source_dir/= -ffunction-sections -fdata-sections"
+else
+    # CRC32C in hardware; the library stays on the machine that built it, so its processor decides.
+    for pair in sse4_2:-msse4.2 pclmulqdq:-mpclmul; do
+        if grep -qw "${pair%%:*}" /proc/cpuinfo; then FLAGS="$FLAGS ${pair#*:}"; fi
+    done
+fi
 FLAGS="$FLAGS -I$source_dir/rocksdb/include -I$source_dir/rocksdb -I$source_dir -I$lz4_dir/liblz4/lib"
 
 # Neighbouring sources go together, in the order of the list; build_version.cc comes from the crate, not from RocksDB.
