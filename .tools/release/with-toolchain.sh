@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Runs a command with the compilers and flags of a release:  .tools/release/with-toolchain.sh cargo build --profile dist
+# What is built so needs glibc 2.28, runs on every processor of this machine's architecture and holds no path of this machine.
+set -euo pipefail
+
+rust=1.95.0 gcc=14.4.0 binutils=2.46.1 glibc=2.28
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
+toolchain=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/toolchain-$gcc-$binutils-$glibc
+arch=$(uname -m)
+
+die() { printf 'release: %s\n' "$*" >&2; exit 1; }
+rustc_says() { rustc -vV | sed -n "s/^$1: //p"; }
+
+case $(uname -s)-$arch in
+Linux-x86_64) platform=linux-64 march=x86-64 ;;
+Linux-aarch64) platform=linux-aarch64 march=armv8-a ;;
+*) die "releases are built on Linux for x86_64 or aarch64, not on $(uname -sm)" ;;
+esac
+[ "$(rustc_says release)" = $rust ] ||
+    die "Rust $(rustc_says release) makes other bytes than $rust; install that, and set RUSTUP_TOOLCHAIN=$rust"
+
+if [ ! -e "$toolchain/.ready" ]; then
+    command -v micromamba >/dev/null || die "the compiler for glibc $glibc comes from conda-forge; install micromamba"
+    micromamba create --quiet --yes --prefix "$toolchain" --override-channels --channel conda-forge \
+        "gxx_impl_$platform=$gcc" "binutils_impl_$platform=$binutils" "sysroot_$platform=$glibc" >&2
+    # As it comes, it makes programs that load its own C++ library from its own folder.
+    sed -i 's/-rpath [^ }]*//g' "$toolchain"/lib/gcc/*/*/specs
+    find "$toolchain" -name libstdc++.so -delete
+    touch "$toolchain/.ready"
+fi
+
+cargo_home=${CARGO_HOME:-$HOME/.cargo}
+# Of those that fit, the last one counts.
+prefixes=("$root=." "$cargo_home=/cargo" "$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc_says commit-hash)")
+tool=$arch-conda-linux-gnu
+unset ROCKSDB_LIB_DIR CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_TARGET CXXFLAGS "${!CARGO_PROFILE_@}"
+export LC_ALL=C PATH=$toolchain/bin:$PATH CC=$tool-gcc CXX=$tool-g++ AR=$tool-ar MESH30K_MARCH=$march
+export CFLAGS="-march=$march ${prefixes[*]/#/-ffile-prefix-map=}"
+export RUSTFLAGS="-Clinker=$CC ${prefixes[*]/#/--remap-path-prefix=}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR=$root/target
+rocksdb=$("$root/.tools/rocksdb-prebuild.sh" --env)
+eval "$rocksdb"
+exec "$@"
