@@ -45,6 +45,15 @@ bench: ## measure something, beside what a user would take instead (ARGS="regist
 	@$(CARGO) build --locked --release --package mesh30k --package mesh30k-bench
 	@$(TARGET)/release/mesh30k-bench $(ARGS)
 
+.PHONY: release
+release: ## archive, .deb, install script, bill of materials and checksums of this commit, in target/publish
+	@.tools/setup.sh
+	@.tools/release/with-toolchain.sh .tools/release/build.sh
+
+.PHONY: try-release
+try-release: ## install what `make release` made on fresh systems, join a network, take the time (needs root; ARGS=SUITE)
+	@tests/install/run.sh target/publish $(ARGS)
+
 .PHONY: sequence
 sequence: ## a million random ledger operations, audited after each (ARGS="STEPS SEED")
 	@cargo run --locked --release --package mesh30k-ledger --example sequence -- $(ARGS)

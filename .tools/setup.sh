@@ -2,7 +2,7 @@
 # Finds what this machine lacks to build mesh30k, names it and, where apt is the package manager, installs it.
 #
 #   .tools/setup.sh           what a build needs: C++ compiler, libclang and its headers, make, cargo
-#   .tools/setup.sh --tests   the tests' runner, cargo-nextest, on Linux iproute2 for network namespaces, and hledger, as well
+#   .tools/setup.sh --tests   the tests' runner, cargo-nextest, on Linux iproute2 for network namespaces, minisign and hledger, as well
 #
 # Asks before it installs, unless CI=true or YES=1. On other systems it prints the line to run and stops.
 set -euo pipefail
@@ -42,6 +42,7 @@ has make || lacks "make" make
 # Only Linux has network namespaces; elsewhere, and without root, that one test says that it is skipped.
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip (for tests in network namespaces)" iproute2; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for routers in them)" nftables; fi
+if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (signs the releases that tests update to)" minisign; fi
 
 # A test shows the journal to hledger. Should it not be had, that test alone cannot run, and says so.
 want_hledger=no
@@ -75,9 +76,9 @@ if [ ${#missing[@]} -gt 0 ]; then
         as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}" >&2
         has_libclang || die "apt installed ${packages[*]}, but libclang is still not found; set LIBCLANG_PATH to its folder"
     elif has dnf; then
-        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make iproute"
+        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make iproute minisign"
     elif has brew; then
-        die "run this, then try again: xcode-select --install; brew install llvm make"
+        die "run this, then try again: xcode-select --install; brew install llvm make minisign"
     else
         die "install them by this system's package manager, then try again"
     fi
