@@ -7,6 +7,7 @@ mod cmd;
 mod content;
 mod diagnosis;
 mod exit;
+mod fetch;
 mod files;
 mod joined;
 mod node_folder;
@@ -46,6 +47,8 @@ enum Command {
     Join(cmd::join::Join),
     /// Find out what keeps this machine's node from working, and what to do.
     Doctor(cmd::doctor::Doctor),
+    /// Replace this program with the newest release, if that is signed.
+    Update(cmd::update::Update),
     /// Make, run or configure one node.
     #[command(subcommand)]
     Node(cmd::node::Node),
@@ -113,6 +116,7 @@ fn main() -> std::process::ExitCode {
     let result = match cli.command {
         Command::Join(command) => command.run(&session),
         Command::Doctor(command) => command.run(&session),
+        Command::Update(command) => command.run(&session),
         Command::Node(command) => command.run(&session),
         Command::Key(command) => command.run(&session),
         Command::Testnet(command) => command.run(&session),

@@ -19,3 +19,4 @@ pub(crate) mod recover;
 pub(crate) mod stake;
 pub(crate) mod task;
 pub(crate) mod testnet;
+pub(crate) mod update;

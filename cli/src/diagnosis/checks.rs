@@ -19,6 +19,7 @@ const CLOCK_WARN_MS: u64 = 2_000;
 const CLOCK_FAIL_MS: u64 = 10_000;
 /// A last block of this age is behind: twelve pauses of an idle chain.
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
+const UPDATE: &str = "`mesh30k update` fetches it";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// All findings but that of the network file; causes stand before what follows from them.
@@ -54,6 +55,7 @@ pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Findin
                 .of("network", format!("edition {edition}, signed by {signers} of {}", count(operators, "operator")))
         }
         Err(error @ NetworkFileError::Expired { .. }) if is_known => State::Warn.of("network", error.to_string()),
+        Err(error @ NetworkFileError::Protocol { .. }) => State::Fail.of("network", format!("{error} ({UPDATE})")),
         Err(error) => State::Fail.of("network", error.to_string()),
     }
 }
@@ -158,7 +160,15 @@ fn process(process: &Process) -> Finding {
         Process::Stopped => (State::Fail, "it does not run; start it with `mesh30k join`".to_owned()),
         Process::Starting(doing) => (State::Wait, doing.clone()),
         Process::Mute { pid } => (State::Fail, format!("pid {pid} does not answer at its API; end it and join again")),
-        Process::Running(status) if status.version == VERSION => (State::Ok, format!("runs version {VERSION}")),
+        Process::Running(status) if status.version == VERSION => {
+            match status.protocol.pending.as_ref().map(|it| it.version) {
+                Some(voted) if voted > status.protocol.supported => (
+                    State::Warn,
+                    format!("{VERSION} lacks protocol version {voted}, which is voted; run `mesh30k update`"),
+                ),
+                _ => (State::Ok, format!("runs version {VERSION}")),
+            }
+        }
         Process::Running(status) => {
             (State::Warn, format!("runs version {}, this program is {VERSION}; stop it and join again", status.version))
         }
@@ -179,7 +189,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
     let ProtocolRow { version: needed, since, supported, .. } = status.protocol;
     let (state, reason) = match &status.halted {
         Some(reason) => (State::Fail, format!("the chain is halted here: {reason}")),
-        None if supported < needed => (State::Fail, Outdated { since, needed, supported }.to_string()),
+        None if supported < needed => (State::Fail, format!("{} ({UPDATE})", Outdated { since, needed, supported })),
         None if status.final_height.0 == 0 => (
             State::Wait,
             "no certified block or snapshot is here yet; if this lasts for minutes, ask the operators whether the validators run".to_owned(),

@@ -96,6 +96,7 @@ fn a_disk_that_filled_fails_until_the_node_writes_again() {
 fn what_a_running_node_lacks_is_named() {
     finds(&facts(|status| status.clock.0 += 600_003), &[(State::Wait, "the last block, 9, is 10 min old")]);
     finds(&facts(|status| status.halted = Some("roots differ".into())), &[(State::Fail, "roots differ")]);
+    finds(&facts(|status| status.protocol.version = 999), &[(State::Fail, "`mesh30k update`")]);
     finds(&facts(|status| status.version = "0.0.0".into()), &[(State::Warn, "stop it and join again")]);
     finds(&facts(|status| status.reachability = Reachability::Outbound), &[(State::Warn, "forward its port")]);
     let refused = facts(|status| (status.node, status.registration_failure) = (None, Some("too many".into())));

@@ -5,6 +5,7 @@ mod answers;
 mod fake_node;
 mod local_network;
 mod output;
+mod update;
 
 use std::path::Path;
 use std::process::{Command, Output};

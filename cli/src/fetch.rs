@@ -1,0 +1,47 @@
+//! Fetching files from the web.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use mesh30k_api::client::direct_if_local;
+
+use crate::diagnosis::facts::proxy_variable;
+
+const TEXT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A small text.
+pub(crate) fn fetch_text(url: &str, bytes_max: u64) -> Result<String> {
+    Ok(String::from_utf8_lossy(&fetch(url, bytes_max, TEXT_TIMEOUT)?).into_owned())
+}
+
+/// What begins with TLS follows no redirection that leaves it.
+pub(crate) fn fetch(url: &str, bytes_max: u64, timeout: Duration) -> Result<Vec<u8>> {
+    let config = direct_if_local(url, ureq::Agent::config_builder());
+    let config = config.https_only(url.starts_with("https://")).timeout_global(Some(timeout)).build();
+    let is_proxied = config.proxy().is_some_and(|proxy| url.parse().is_ok_and(|uri| !proxy.is_no_proxy(&uri)));
+    let answer = ureq::Agent::from(config).get(url).call();
+    let bytes = answer.and_then(|mut answer| answer.body_mut().with_config().limit(bytes_max).read_to_vec());
+    let proxy = proxy_variable().filter(|_| is_proxied);
+    bytes.map_err(|error| anyhow!("{url} {}", failure(&error, proxy)))
+}
+
+/// Cause and remedy; `proxy` is the variable that names the proxy that was asked.
+fn failure(error: &ureq::Error, proxy: Option<&str>) -> String {
+    use ureq::Error;
+    // TLS tells of a handshake that failed as of data that is not valid.
+    let is_tls = matches!(error, Error::Tls(_) | Error::Rustls(_) | Error::RequireHttpsOnly(_))
+        || matches!(error, Error::Io(io) if io.kind() == ErrorKind::InvalidData);
+    match (error, proxy) {
+        (Error::StatusCode(511), _) => "is behind a captive portal; sign in to this network in a browser".to_owned(),
+        (Error::StatusCode(code), _) => format!("answers with HTTP status {code}; check the address, or try later"),
+        (Error::BodyExceedsLimit(limit), _) => {
+            format!("has more than the {limit} bytes it may have; check the address")
+        }
+        _ if is_tls => format!(
+            "gives no secure connection ({error}); sign in if this network has a captive portal, and check the clock"
+        ),
+        (_, Some(variable)) => format!("can't be reached through the proxy ({error}); correct or unset {variable}"),
+        (_, None) => format!("can't be reached ({error}); check the address, and this machine's connection and DNS"),
+    }
+}

@@ -1,0 +1,152 @@
+//! Releases as a publisher seals them, signed by the real minisign and served over HTTP. The program in them is a line of shell.
+#![cfg(target_os = "linux")]
+
+use std::env::consts::ARCH;
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::told;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const UPDATE: &str = "bin/mesh30k update --from $MESH30K_RELEASE_URL --public-key $(tail -n 1 own.pub)";
+
+/// A folder with the installed program in `bin`, two pairs of keys, and a served folder `www`.
+struct Site {
+    home: TempDir,
+    url: String,
+}
+
+impl Site {
+    fn new() -> Self {
+        // Near the binary, which is too large to copy.
+        let binary = Path::new(env!("CARGO_BIN_EXE_mesh30k"));
+        let home = tempfile::tempdir_in(binary.parent().unwrap()).unwrap();
+        let site = Self { url: serve(home.path().join("www")), home };
+        site.does("mkdir bin; for key in own other; do minisign -G -W -p $key.pub -s $key.key; done");
+        fs::hard_link(binary, site.home.path().join("bin/mesh30k")).unwrap();
+        site
+    }
+
+    fn shell(&self, script: &str) -> (Option<i32>, String, String) {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", script]).current_dir(&self.home).env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+        shell.env("HOME", self.home.path()).env("TOOLS", concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/release"));
+        shell.env("MESH30K_RELEASE_URL", &self.url).env("MESH30K_RELEASE_SECRET_KEY", "own.key");
+        told(&shell.output().unwrap())
+    }
+
+    fn does(&self, script: &str) -> String {
+        let (code, out, error) = self.shell(script);
+        assert_eq!(code, Some(0), "{script}: {out}{error}");
+        out
+    }
+
+    fn publish(&self, version: &str, program: &str) {
+        self.does(&format!(
+            r#"name=mesh30k-{version}-{ARCH}-linux; rm -rf www; mkdir -p www $name
+            printf '#!/bin/sh\n{program}\n' >$name/mesh30k; cp "$TOOLS/user.service" $name/mesh30k.service
+            tar -czf www/$name.tar.gz $name; "$TOOLS/seal.sh" www"#
+        ));
+    }
+
+    /// The update fails for this reason, and leaves the old program and nothing else.
+    fn refuses(&self, reason: &str) {
+        let (code, _, error) = self.shell(UPDATE);
+        assert!(code == Some(1) && error.contains(reason), "not `{reason}` but {code:?}: {error}");
+        self.has(VERSION);
+    }
+
+    fn has(&self, version: &str) {
+        assert_eq!(self.does("ls -A bin; bin/mesh30k --version"), format!("mesh30k\nmesh30k {version}\n"));
+    }
+}
+
+fn serve(folder: PathBuf) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let head: String =
+                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let file = fs::read(folder.join(head.split([' ', '/']).nth(2).unwrap_or_default()));
+            let (status, body) = file.map_or(("404 Not Found", Vec::new()), |body| ("200 OK", body));
+            let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
+            stream.write_all(&[head.into_bytes(), body].concat()).ok();
+        }
+    });
+    url
+}
+
+#[test]
+fn a_newer_release_takes_the_programs_place_also_after_an_update_that_was_killed() {
+    let site = Site::new();
+    site.publish("99.0.0", "echo mesh30k 99.0.0");
+    let checked = site.does(&format!("{UPDATE} --check --json"));
+    assert!(checked.contains(r#""newest":"99.0.0""#) && checked.contains("available"), "{checked}");
+    site.has(VERSION);
+    // Any of the trusted keys will do.
+    site.does(r#"echo half >bin/mesh30k.part; MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#);
+    site.does(&format!("{UPDATE} --public-key $(tail -n 1 other.pub)"));
+    site.has("99.0.0");
+}
+
+#[test]
+fn no_release_leads_back() {
+    let site = Site::new();
+    site.publish(VERSION, "false");
+    assert_eq!(site.does(UPDATE), format!("{VERSION} is the newest release.\n"));
+    site.publish("0.0.9", "echo mesh30k 0.0.9");
+    site.refuses("offers 0.0.9, older than");
+    site.does("sed -i s/-0.0.9-/-99.0.0-/ www/SHA256SUMS");
+    site.refuses("not signed by a key");
+    site.publish("99.0.0", "echo mesh30k 0.0.9");
+    site.refuses("does not run here as 99.0.0 (mesh30k 0.0.9)");
+}
+
+#[test]
+fn what_is_forged_replayed_or_damaged_is_never_run() {
+    let site = Site::new();
+    for (harm, reason) in [
+        (r#"MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#, "not signed by a key"),
+        ("sed -i s/expires:/expires:9/ www/*.minisig", "not signed by a key"),
+        (r#"MESH30K_RELEASE_DAYS=-1 "$TOOLS/seal.sh" www"#, "signature expired"),
+        ("minisign -S -s own.key -m www/SHA256SUMS", "not made for a release"),
+        ("echo '<html>' >www/SHA256SUMS.minisig", "captive portal"),
+        ("rm www/*.minisig", "HTTP status 404"),
+        ("truncate -s 1M www/SHA256SUMS", "has more than"),
+        ("truncate -s +1 www/*.tar.gz", "not the file that was signed"),
+        (r#"mv www/*.gz www/mesh30k-99.0.0-vax-linux.tar.gz; "$TOOLS/seal.sh" www"#, "no program for"),
+        (r#"tar -czf www/*.gz own.pub; "$TOOLS/seal.sh" www"#, "holds no program"),
+    ] {
+        site.publish("99.0.0", "touch ran; echo mesh30k 99.0.0");
+        site.does(harm);
+        site.refuses(reason);
+        assert!(!site.home.path().join("ran").exists(), "{harm}");
+    }
+}
+
+#[test]
+fn the_old_program_stays_when_the_new_does_not_start_or_another_update_runs() {
+    let site = Site::new();
+    site.publish("99.0.0", "echo GLIBC_9 not found >&2; false");
+    site.refuses("GLIBC_9 not found");
+    let folder = File::open(site.home.path().join("bin")).unwrap();
+    folder.lock().unwrap();
+    site.refuses("another update");
+}
+
+#[test]
+fn the_install_script_takes_the_archive_it_was_sealed_with_and_no_other() {
+    let site = Site::new();
+    site.publish("99.0.0", "echo mesh30k 99.0.0");
+    site.does("sh www/install.sh www; truncate -s +1 www/*.tar.gz");
+    let (code, _, error) = site.shell("sh www/install.sh www");
+    assert!(code == Some(1) && error.contains("not the file that was released"), "{code:?}: {error}");
+    assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\n");
+    site.does("grep -x 'ExecStart=%h/.local/bin/mesh30k join' .local/share/systemd/user/mesh30k.service");
+}
