@@ -22,3 +22,4 @@ pub(crate) mod stake;
 pub(crate) mod task;
 pub(crate) mod testnet;
 pub(crate) mod token;
+pub(crate) mod update;
