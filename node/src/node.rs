@@ -40,7 +40,7 @@ use crate::join::{HostProfile, Joined, Registrar};
 use crate::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
 use crate::probe::network_name;
 use crate::sectors::LeftBehind;
-use crate::tasks::{self, TaskParts};
+use crate::tasks::{self, RunningParts, TaskParts};
 use crate::{agents, gossip, reachability};
 
 /// Why a node did not start, each with what to do.
@@ -388,6 +388,8 @@ fn start_member(
         identity,
         host_key,
         attached: attached.clone(),
+        arrival: arrival.clone(),
+        running: reports.running.clone(),
         settings: config.tasks.clone(),
         grid,
         metrics,
@@ -425,6 +427,7 @@ fn left_behind(ledger: LedgerHandle) -> LeftBehind {
 
 /// The reports of agents, once the arrival thread runs that measures them.
 struct MeasuredReports {
+    running: RunningParts,
     arrival: OnceLock<ArrivalHandle>,
     attached: Attached,
     roster: SharedRoster,
@@ -432,7 +435,12 @@ struct MeasuredReports {
 
 impl MeasuredReports {
     fn new(attached: &Attached, roster: &SharedRoster) -> Self {
-        Self { arrival: OnceLock::new(), attached: attached.clone(), roster: roster.clone() }
+        Self {
+            running: RunningParts::default(),
+            arrival: OnceLock::new(),
+            attached: attached.clone(),
+            roster: roster.clone(),
+        }
     }
 
     fn set(&self, arrival: ArrivalHandle) {
@@ -444,6 +452,9 @@ impl MeasuredReports {
 impl AgentReports for MeasuredReports {
     fn reports(&self) -> Vec<AgentReport> {
         let mut reports = self.arrival.get().map(AgentReports::reports).unwrap_or_default();
+        for report in &mut reports {
+            report.impedance.queue_depth = self.running.queue_depth(report.agent);
+        }
         self.attached.describe(&self.roster.load(), &mut reports);
         reports
     }

@@ -11,7 +11,7 @@ use mesh30k_core::event::{ClassSet, DEFAULT_SURE_PPM, EVERYBODY_PPM, EventId, Ga
 use mesh30k_core::heartbeat::AgentReport;
 use mesh30k_core::registry::{AgentState, Capabilities};
 use mesh30k_core::time::TimeUs;
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::wall_us;
@@ -194,11 +194,17 @@ impl ArrivalHandle {
     #[must_use]
     pub fn reports(&self) -> Vec<AgentReport> {
         let (context, agents) = self.0.shared.measured();
-        let report = |(agent, (impedance, frozen))| {
+        let report = |(agent, (impedance, drift_ppm, frozen))| {
             let state = if frozen { AgentState::Frozen } else { AgentState::Active };
-            AgentReport { impedance, state, context, ..AgentReport::unmeasured(agent) }
+            let reliability_ppm = self.0.shared.reliability_ppm(agent);
+            AgentReport { impedance, reliability_ppm, drift_ppm, state, context, ..AgentReport::unmeasured(agent) }
         };
         agents.into_iter().map(report).collect()
+    }
+
+    /// Counts work outside events towards the reliability of an agent hosted here.
+    pub fn note_outcome(&self, agent: AgentId, is_success: bool) {
+        self.0.shared.note_outcome(agent, is_success);
     }
 
     /// What was dropped or refused, by a constant name of the reason.

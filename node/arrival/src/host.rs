@@ -37,6 +37,8 @@ struct StagedEvent {
     target: TimeUs,
     question: Option<Question>,
     weightless: bool,
+    /// Only where agents hold until T is it a failure to be ready after it.
+    holds: bool,
 }
 
 pub(super) struct Host {
@@ -230,7 +232,12 @@ impl Host {
             if event.strategy == Strategy::Hold {
                 self.quiet.expect(now.wall_at(event.target));
             }
-            let staged = StagedEvent { target: event.target, question, weightless: event.weight_milli == 0 };
+            let staged = StagedEvent {
+                target: event.target,
+                question,
+                weightless: event.weight_milli == 0,
+                holds: event.strategy == Strategy::Hold,
+            };
             self.staged.insert_first(event.id, staged);
         }
         let harness = &context.shared.harness;
@@ -272,7 +279,7 @@ impl Host {
 
     /// Answers to questions at once, others with what else goes to their lead.
     fn send_reply(&mut self, context: &mut Context, reply: HostReply, bundles: &mut Bundles) {
-        let said = self.said(&reply);
+        let said = self.said(&context.shared, &reply);
         match self.lead_of(context, reply.cluster) {
             Some(lead) if said.is_empty() => bundles.push(lead, Bundled::Answers(reply)),
             Some(lead) => context.transport.send(lead, Message::Reply { reply, said }),
@@ -281,7 +288,7 @@ impl Host {
     }
 
     /// What the agents of a reply say to the questions of their events; their work is measured by the way.
-    fn said(&mut self, reply: &HostReply) -> Vec<Said> {
+    fn said(&mut self, shared: &Shared, reply: &HostReply) -> Vec<Said> {
         let mut said: BTreeMap<EventId, BTreeMap<String, Vec<AgentId>>> = BTreeMap::new();
         for answer in &reply.answers {
             let staged = match answer.body {
@@ -289,12 +296,20 @@ impl Host {
                 AnswerBody::Probe { .. } | AnswerBody::Conflict { .. } | AnswerBody::GaveUp { .. } => None,
             };
             self.figures.on_answer(answer, staged.is_some_and(|staged| staged.weightless));
+            if let AnswerBody::Released { late, .. } = answer.body
+                && answer.agent == answer.slot
+                && staged.is_some_and(|staged| staged.holds)
+            {
+                shared.note_outcome(answer.agent, !late);
+            }
             if let AnswerBody::Released { event, .. } = answer.body
                 && let Some(question) = staged.and_then(|staged| staged.question)
                 && let Some(spec) = self.list.get(&answer.agent)
             {
                 let frozen = self.frozen.contains(&answer.agent);
-                let known = SelfKnowledge { context: self.context_hash, class: spec.class, frozen };
+                let vacant =
+                    spec.is_attached() && shared.programs.get().and_then(|all| all.program(spec.agent)).is_none();
+                let known = SelfKnowledge { context: self.context_hash, class: spec.class, frozen, vacant };
                 if let Some(text) = question.answer(&known) {
                     said.entry(event).or_default().entry(text).or_default().push(answer.slot);
                 }
@@ -309,7 +324,9 @@ impl Host {
     /// Leaves the agents' figures for the heartbeat.
     pub(super) fn publish(&mut self, shared: &Shared) {
         let figures = self.figures.impedances().into_iter();
-        let agents = figures.map(|(agent, impedance)| (agent, (impedance, self.frozen.contains(&agent)))).collect();
+        let agents = figures
+            .map(|(agent, impedance)| (agent, (impedance, self.figures.drift_ppm(agent), self.frozen.contains(&agent))))
+            .collect();
         shared.set_measured(self.context_hash, agents);
     }
 

@@ -24,6 +24,8 @@ pub(super) struct SelfKnowledge {
     pub(super) context: Hash,
     pub(super) class: AgentClass,
     pub(super) frozen: bool,
+    /// It is the seat of an attached agent, and no program is there.
+    pub(super) vacant: bool,
 }
 
 impl Question {
@@ -54,6 +56,7 @@ impl Question {
             Self::ContextHash => known.context.to_string(),
             Self::Class => known.class.to_string(),
             Self::State if known.frozen => "frozen".to_owned(),
+            Self::State if known.vacant => "offline".to_owned(),
             Self::State => "active".to_owned(),
             Self::Digest(hash) => hash.to_string(),
             Self::Unknown => return None,
@@ -69,7 +72,8 @@ mod tests {
 
     #[test]
     fn only_questions_are_answered() {
-        let known = SelfKnowledge { context: Hash::ZERO, class: AgentClass::B, frozen: true };
+        let known = SelfKnowledge { context: Hash::ZERO, class: AgentClass::B, frozen: true, vacant: true };
+        assert_eq!(Question::State.answer(&SelfKnowledge { frozen: false, ..known }).unwrap(), "offline");
         let ask = |payload: &[u8]| EventKind::Ask.event(Strategy::Hold, TimeUs(5), payload.to_vec(), &[0; 32]);
         let answer = |payload: &[u8]| Question::of(&ask(payload)).unwrap().answer(&known);
         assert_eq!(answer(b"class").unwrap(), "B");

@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use mesh30k_core::event::{EventId, GatherError, GatherRequest};
-use mesh30k_core::registry::Impedance;
+use mesh30k_core::registry::{Impedance, Outcomes, reliability_ppm};
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{AgentId, Hash};
+use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_runtime::telemetry::Metrics;
 use tokio::sync::watch;
 
@@ -21,8 +22,8 @@ use super::warm_up::WarmUp;
 use mesh30k_api::events::{EventReport, GatherAnswer};
 use mesh30k_core::freeze::FreezeView;
 
-/// Delays of hosted agents, and whether each is frozen.
-pub(super) type HostedFigures = BTreeMap<AgentId, (Impedance, bool)>;
+/// Delays of hosted agents, their drift in ppm, and whether each is frozen.
+pub(super) type HostedFigures = BTreeMap<AgentId, (Impedance, u32, bool)>;
 
 pub(super) struct Shared {
     pub(super) clock: ArrivalClock,
@@ -38,6 +39,7 @@ pub(super) struct Shared {
     upcoming: Mutex<Upcoming>,
     warm: Mutex<WarmUp>,
     measured: Mutex<(Hash, HostedFigures)>,
+    outcomes: Mutex<BTreeMap<AgentId, Outcomes>>,
     counts: Mutex<BTreeMap<&'static str, u64>>,
 }
 
@@ -60,6 +62,7 @@ impl Shared {
             upcoming: Mutex::default(),
             warm: Mutex::default(),
             measured: Mutex::new((Hash::ZERO, BTreeMap::new())),
+            outcomes: Mutex::default(),
             counts: Mutex::default(),
         }
     }
@@ -124,7 +127,18 @@ impl Shared {
     }
 
     pub(super) fn set_measured(&self, context: Hash, agents: HostedFigures) {
+        lock(&self.outcomes).retain(|agent, _| agents.contains_key(agent));
         *lock(&self.measured) = (context, agents);
+    }
+
+    pub(super) fn note_outcome(&self, agent: AgentId, is_success: bool) {
+        lock(&self.outcomes).entry(agent).or_default().push(monotonic_us(), is_success);
+    }
+
+    pub(super) fn reliability_ppm(&self, agent: AgentId) -> u32 {
+        lock(&self.outcomes)
+            .get(&agent)
+            .map_or_else(|| reliability_ppm(0, 0), |past| past.reliability_ppm(monotonic_us()))
     }
 
     pub(super) fn measured(&self) -> (Hash, HostedFigures) {

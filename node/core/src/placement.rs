@@ -113,7 +113,7 @@ impl Bid<'_> {
         impedance.z_us().saturating_add(before)
     }
 
-    /// Finish time for each success, raised by the weighted excess of price and carbon over the cheapest and the greenest bid.
+    /// Finish time for each success, raised by its drift and by the weighted excess of price and carbon over the cheapest and the greenest bid.
     fn cost(&self, request: &PlacementRequest, cheapest_uftns: u64, greenest_g_per_kwh: u32) -> u128 {
         let price = excess_ppm(self.record.price_uftns, cheapest_uftns);
         let carbon = excess_ppm(u64::from(self.carbon_g_per_kwh), u64::from(greenest_g_per_kwh));
@@ -121,6 +121,8 @@ impl Bid<'_> {
             .saturating_mul(u128::from(request.price_weight_ppm))
             .saturating_add(carbon.saturating_mul(u128::from(request.carbon_weight_ppm)))
             / PPM;
+        // One outlier can make a drift of any size: it counts as twice the time at most.
+        let weighted = weighted.saturating_add(u128::from(self.record.drift_ppm).min(PPM));
         let cost = u128::from(self.finish_us().max(1)).saturating_mul(PPM.saturating_add(weighted));
         cost.saturating_mul(PPM).checked_div(u128::from(self.record.reliability_ppm)).unwrap_or(u128::MAX)
     }

@@ -230,7 +230,7 @@ impl Dispatcher {
         let peer =
             roster.peer_of(assignee.host).ok_or_else(|| unreachable("the ledger has no such node".to_owned()))?;
         let answer = if peer == self.control.local_peer_id() {
-            let work = supervise::spawn("task", Arc::clone(&self.host).handle(request.clone()));
+            let work = supervise::spawn("task", Arc::clone(&self.host).handle(request.clone(), None));
             work.await.map_err(|error| unreachable(error.to_string()))?
         } else {
             let body = Bytes::from(encode(request));

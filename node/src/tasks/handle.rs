@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use mesh30k_arrival::ArrivalHandle;
 use mesh30k_config::TaskSettings;
 use mesh30k_core::attached::Usage;
 use mesh30k_execution::{Runner, WasmiEngine};
@@ -22,6 +23,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::agent_keys::AgentKeys;
+use super::allowance::Allowance;
 use super::assignments::Assignments;
 use super::book::{DonePart, ReceiptBook};
 use super::dispatch::{DispatchError, Dispatcher};
@@ -72,6 +74,10 @@ pub struct TaskParts {
     pub control: Control,
     /// Registry, freezes, mesh time.
     pub mesh: MeshHandle,
+    /// Keeps the agents' reliability.
+    pub arrival: ArrivalHandle,
+    /// Shared with the heartbeats.
+    pub running: RunningParts,
     pub attached: Attached,
     /// The node's own keys.
     pub identity: Arc<NodeIdentity>,
@@ -103,6 +109,8 @@ pub fn start(parts: TaskParts) -> Result<TaskHandle, AcceptError> {
     let host = Arc::new(Host {
         ledger: parts.ledger,
         mesh: parts.mesh,
+        arrival: parts.arrival,
+        allowance: Allowance::default(),
         attached: parts.attached,
         endings: Endings::default(),
         is_enabled: parts.settings.enabled,
@@ -112,7 +120,7 @@ pub fn start(parts: TaskParts) -> Result<TaskHandle, AcceptError> {
         agent_keys: AgentKeys::new(parts.identity),
         meter: EnergyMeter::new(),
         grid: parts.grid,
-        running: RunningParts::default(),
+        running: parts.running,
         done: Mutex::new(ReceiptBook::default()),
         metrics: parts.metrics,
     });
@@ -196,7 +204,7 @@ async fn serve(inbox: &mut Inbox, host: &Arc<Host>, shutdown: &CancellationToken
         let host = Arc::clone(host);
         spawn("task", async move {
             let answer = match decode::<TaskRequest>(&body, REQUEST_BYTES_MAX) {
-                Ok(request) => host.handle(request).await,
+                Ok(request) => host.handle(request, Some(peer)).await,
                 Err(error) => {
                     tracing::debug!(%peer, %error, "a task request can't be read");
                     TaskAnswer::Refused(TaskRefusal::Malformed(error.to_string()))

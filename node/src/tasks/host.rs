@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_arrival::ArrivalHandle;
 use mesh30k_execution::energy::Energy;
 use mesh30k_execution::{ExecutionError, HostFunction, Job, Runner};
 use mesh30k_grid::GridHandle;
@@ -16,12 +17,14 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{EscrowId, Hash, NodeId, TimeMs};
 use mesh30k_ledger_service::LedgerHandle;
+use mesh30k_p2p::PeerId;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::{Metrics, TaskOutcome};
 
 pub(super) use self::skill::Endings;
 use super::admission::{Admission, HostView, admit};
 use super::agent_keys::AgentKeys;
+use super::allowance::Allowance;
 use super::book::{DonePart, ReceiptBook};
 use super::meter::EnergyMeter;
 use super::refusal::TaskRefusal;
@@ -37,6 +40,8 @@ const ESCROW_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct Host {
     pub(super) ledger: LedgerHandle,
     pub(super) mesh: MeshHandle,
+    pub(super) arrival: ArrivalHandle,
+    pub(super) allowance: Allowance,
     pub(super) is_enabled: bool,
     pub(super) grants: Vec<HostFunction>,
     pub(super) runner: Runner,
@@ -70,11 +75,11 @@ struct Effort {
 }
 
 impl Host {
-    /// Does a part, or says why not.
-    pub(super) async fn handle(self: Arc<Self>, request: TaskRequest) -> TaskAnswer {
+    /// Does a part, or says why not. There is no `asker` when this node asks itself.
+    pub(super) async fn handle(self: Arc<Self>, request: TaskRequest, asker: Option<PeerId>) -> TaskAnswer {
         let done = match &request.module {
             TaskModule::Skill(call) => self.run_skill(&request, call).await,
-            TaskModule::Builtin(_) | TaskModule::Bytes(_) => self.run(request).await,
+            TaskModule::Builtin(_) | TaskModule::Bytes(_) => self.run(request, asker).await,
         };
         match done {
             Ok(part) => TaskAnswer::Done { receipt: Box::new(part.receipt), output: part.output, usage: part.usage },
@@ -94,7 +99,7 @@ impl Host {
         }
     }
 
-    async fn run(&self, request: TaskRequest) -> Result<DonePart, TaskRefusal> {
+    async fn run(&self, request: TaskRequest, asker: Option<PeerId>) -> Result<DonePart, TaskRefusal> {
         let work = request.work();
         if let Some(done) = self.remembered(&work) {
             return done;
@@ -109,7 +114,17 @@ impl Host {
         if let Some(reason) = self.frozen(&admitted.agent) {
             return Err(TaskRefusal::Frozen { agent: admitted.agent.id, reason });
         }
-        let part = self.execute(&request, &admitted, &running).await?;
+        if let Some(asker) = asker {
+            self.allowance.take(asker, work).inspect_err(|_| self.refused())?;
+        }
+        let part = self.execute(&request, &admitted, &running).await;
+        match (&part, asker) {
+            (Ok(_) | Err(TaskRefusal::Host(_)), _) => self.arrival.note_outcome(request.agent, part.is_ok()),
+            (Err(TaskRefusal::Busy(_)), Some(asker)) => self.allowance.give_back(asker, work),
+            // What a module brings about is not held against the agent: anybody could ruin its name.
+            (Err(_), _) => {}
+        }
+        let part = part?;
         self.book().insert(work, part.clone());
         Ok(part)
     }

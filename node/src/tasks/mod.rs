@@ -5,6 +5,7 @@
 
 mod admission;
 mod agent_keys;
+mod allowance;
 mod assignments;
 mod bill;
 mod book;
@@ -20,4 +21,5 @@ pub(crate) use bill::Bill;
 pub use dispatch::{Attempt, DispatchError, WORK_BYTES_MAX};
 pub use handle::{Dispatch, Dispatched, TaskHandle, TaskParts, start};
 pub use refusal::TaskRefusal;
+pub use running::RunningParts;
 pub use wire::{REQUEST_BYTES_MAX, SkillCall, TaskAnswer, TaskModule, TaskRequest};

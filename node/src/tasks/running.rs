@@ -17,7 +17,7 @@ struct Entry {
 
 /// Parts that run now. Clones are the same.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RunningParts(Arc<Mutex<BTreeMap<WorkId, Entry>>>);
+pub struct RunningParts(Arc<Mutex<BTreeMap<WorkId, Entry>>>);
 
 /// A part that runs until this is dropped.
 #[derive(Debug)]
@@ -44,6 +44,11 @@ impl RunningParts {
         let entries = self.entries();
         let frozen = entries.values().filter(|entry| is_frozen(entry.agent, entry.cluster));
         frozen.map(|entry| entry.cancel.cancel()).count()
+    }
+
+    /// Parts of an agent that run or wait for the sandbox.
+    pub(crate) fn queue_depth(&self, agent: AgentId) -> u32 {
+        u32::try_from(self.entries().values().filter(|entry| entry.agent == agent).count()).unwrap_or(u32::MAX)
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<WorkId, Entry>> {
@@ -82,6 +87,7 @@ mod tests {
         let parts = RunningParts::default();
         let first = parts.enter(work(1), AgentId(1), cluster(0));
         assert!(first.is_some() && parts.enter(work(1), AgentId(2), cluster(0)).is_none());
+        assert_eq!([1, 2].map(|agent| parts.queue_depth(AgentId(agent))), [1, 0]);
         drop(first);
         assert!(parts.enter(work(1), AgentId(2), cluster(0)).is_some());
     }

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use mesh30k_core::delay::QuantileRing;
 use mesh30k_core::event::{AgentAnswer, AnswerBody};
-use mesh30k_core::registry::Impedance;
+use mesh30k_core::registry::{DriftWindow, Impedance};
 use mesh30k_ledger::types::AgentId;
 
 use super::super::wire::Estimate;
 
 /// From the 90th to the 95th percentile of a normal distribution, both counted from the median, thousandths.
 const Q95_OF_Q90_MILLI: u64 = 1_284;
+/// Drift is told in whole steps of 10 %: its noise would else fill the heartbeats of an idle host.
+const DRIFT_STEP_PPM: u32 = 100_000;
 
 #[derive(Clone, Debug, Default)]
 struct Measured {
@@ -19,6 +21,9 @@ struct Measured {
     seen: Option<(u64, u64)>,
     /// What follows from both, until one of them changes: a host asks twice a second, and little changed by then.
     impedance: Option<Impedance>,
+    /// From one estimate of the lead to the next.
+    drift: DriftWindow,
+    drift_ppm: u32,
 }
 
 /// The figures of all hosted agents.
@@ -51,8 +56,15 @@ impl AgentFigures {
     pub(super) fn on_estimate(&mut self, estimate: &Estimate) {
         if let Some(measured) = self.agents.get_mut(&estimate.agent) {
             measured.seen = Some((u64::from(estimate.median_us), u64::from(estimate.spread_us)));
-            measured.impedance = None;
+            let impedance = measured.impedance();
+            measured.impedance = Some(impedance);
+            measured.drift.push(impedance.z_us());
+            measured.drift_ppm = (measured.drift.drift_ppm() / DRIFT_STEP_PPM).saturating_mul(DRIFT_STEP_PPM);
         }
+    }
+
+    pub(super) fn drift_ppm(&self, agent: AgentId) -> u32 {
+        self.agents.get(&agent).map_or(0, |measured| measured.drift_ppm)
     }
 
     /// The figures for the heartbeat. The one-way delay is what the lead's figures leave after the agent's own work.
@@ -104,5 +116,16 @@ mod tests {
         assert_eq!((seen.processing_p50_us, seen.processing_p95_us), (11_000, 20_000));
         assert_eq!((seen.one_way_p50_us, seen.one_way_p95_us), (40_000, 56_680));
         assert_eq!(figures.impedances().len(), 1);
+    }
+
+    #[test]
+    fn a_jump_is_drift_and_noise_is_not() {
+        let (agent, mut figures) = (AgentId(4), AgentFigures::default());
+        figures.retain([agent].into_iter());
+        let drifts = [100_000, 104_000, 98_000, 220_000].map(|median_us| {
+            figures.on_estimate(&Estimate { agent, median_us, spread_us: 0 });
+            figures.drift_ppm(agent)
+        });
+        assert_eq!(drifts, [0, 0, 0, 500_000]);
     }
 }

@@ -63,6 +63,7 @@ async fn holds_arrive_together_throws_run_and_questions_are_answered() {
     assert!(report.conflicts.iter().all(|conflict| conflict.kind == ConflictKind::CapabilityMismatch));
 
     let measured: Vec<AgentReport> = trio.nodes[0].reports();
+    assert!(measured.iter().any(|report| report.reliability_ppm != 900_000), "releases count: {measured:?}");
     assert_eq!(measured.len(), PER_NODE as usize);
     assert!(measured.iter().all(|report| report.impedance.processing_p50_us > 0), "own work is measured");
     let seen = measured.iter().filter(|report| report.impedance.one_way_p50_us > 0).count();

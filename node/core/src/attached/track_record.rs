@@ -1,20 +1,12 @@
 //! What an agent did lately: the figures of the registry.
 
-use std::collections::VecDeque;
-
 use crate::delay::QuantileRing;
-use crate::registry::{DriftWindow, reliability_ppm};
-
-/// Reliability looks back so far,
-const WINDOW_US: u64 = 3_600_000_000;
-/// and on at most so many outcomes.
-const OUTCOMES_MAX: usize = 1_024;
+use crate::registry::{DriftWindow, Outcomes};
 
 /// Outcomes and durations of an agent's last pieces of work.
 #[derive(Clone, Debug, Default)]
 pub struct TrackRecord {
-    /// When, and whether it was a success; oldest first.
-    outcomes: VecDeque<(u64, bool)>,
+    outcomes: Outcomes,
     work_us: QuantileRing,
     drift: DriftWindow,
     /// Pieces done in all.
@@ -28,12 +20,12 @@ impl TrackRecord {
         self.done = self.done.saturating_add(1);
         self.work_us.push(wall_us as f64);
         self.drift.push(self.work_us().map_or(wall_us, |(_, p95)| p95));
-        self.push(now_us, true);
+        self.outcomes.push(now_us, true);
     }
 
     pub(super) fn on_failed(&mut self, now_us: u64) {
         self.failed = self.failed.saturating_add(1);
-        self.push(now_us, false);
+        self.outcomes.push(now_us, false);
     }
 
     /// Median and 95th percentile of the time it took, once it did anything.
@@ -47,20 +39,11 @@ impl TrackRecord {
     /// Share of successes in the hour before `now_us`, with a newcomer's prior.
     #[must_use]
     pub fn reliability_ppm(&self, now_us: u64) -> u32 {
-        let recent = self.outcomes.iter().filter(|(at_us, _)| now_us.saturating_sub(*at_us) < WINDOW_US);
-        let count = |wanted: bool| recent.clone().filter(|(_, is_success)| *is_success == wanted).count() as u64;
-        reliability_ppm(count(true), count(false))
+        self.outcomes.reliability_ppm(now_us)
     }
 
     #[must_use]
     pub fn drift_ppm(&self) -> u32 {
         self.drift.drift_ppm()
-    }
-
-    fn push(&mut self, now_us: u64, is_success: bool) {
-        if self.outcomes.len() >= OUTCOMES_MAX {
-            self.outcomes.pop_front();
-        }
-        self.outcomes.push_back((now_us, is_success));
     }
 }

@@ -55,6 +55,14 @@ fn who_often_fails_comes_later_unless_asked_for_by_name() {
 }
 
 #[test]
+fn who_drifts_counts_as_up_to_twice_as_slow() {
+    let drifting = AgentReport { drift_ppm: 9_000_000, ..report(1, 100_000) };
+    let view = view(&[drifting, report(2, 150_000), report(3, 300_000)]);
+    let request = PlacementRequest { parts: 3, ..PlacementRequest::default() };
+    assert_eq!(agents(&view, &ActiveFreezes::new(), &request), Ok(vec![2, 1, 3]));
+}
+
+#[test]
 fn frozen_excluded_and_quarantined_agents_get_nothing() {
     let quarantined = AgentReport { state: AgentState::Quarantined, ..report(1, 1) };
     let view = view(&[quarantined, report(2, 5), report(3, 6), report(4, 7)]);

@@ -9,6 +9,11 @@ pub const RELIABILITY_PRIOR_FAILURES: u64 = 1;
 /// Reports a drift looks back on.
 pub const DRIFT_WINDOW: usize = 32;
 
+/// Reliability looks back so far,
+const WINDOW_US: u64 = 3_600_000_000;
+/// and on at most so many outcomes.
+const OUTCOMES_MAX: usize = 1_024;
+
 const PPM: u64 = 1_000_000;
 
 /// Reliability in ppm from the successes and failures of the last hour, with the Beta(9, 1) prior: 900,000 without any.
@@ -17,6 +22,31 @@ pub fn reliability_ppm(successes: u64, failures: u64) -> u32 {
     let good = u128::from(successes).saturating_add(u128::from(RELIABILITY_PRIOR_SUCCESSES));
     let all = good.saturating_add(u128::from(failures)).saturating_add(u128::from(RELIABILITY_PRIOR_FAILURES));
     u32::try_from(good.saturating_mul(u128::from(PPM)).checked_div(all).unwrap_or(0)).unwrap_or(u32::MAX)
+}
+
+/// An agent's last successes and failures.
+#[derive(Clone, Debug, Default)]
+pub struct Outcomes {
+    /// When, and whether it was a success; oldest first.
+    outcomes: VecDeque<(u64, bool)>,
+}
+
+impl Outcomes {
+    /// Takes in how a piece of work ended.
+    pub fn push(&mut self, now_us: u64, is_success: bool) {
+        if self.outcomes.len() >= OUTCOMES_MAX {
+            self.outcomes.pop_front();
+        }
+        self.outcomes.push_back((now_us, is_success));
+    }
+
+    /// Share of successes in the hour before `now_us`, with a newcomer's prior.
+    #[must_use]
+    pub fn reliability_ppm(&self, now_us: u64) -> u32 {
+        let recent = self.outcomes.iter().filter(|(at_us, _)| now_us.saturating_sub(*at_us) < WINDOW_US);
+        let count = |wanted: bool| recent.clone().filter(|(_, is_success)| *is_success == wanted).count() as u64;
+        reliability_ppm(count(true), count(false))
+    }
 }
 
 /// The changes of an agent's impedance over its last [`DRIFT_WINDOW`] reports.

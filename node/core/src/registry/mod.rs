@@ -43,7 +43,9 @@ pub use impedance::{
     DEGRADED_ABOVE_SCORE, HUMAN_HALF_US, Impedance, MACHINE_HALF_US, SCORE_MAX, UNSTABLE_ABOVE_PPM, score,
 };
 pub use mesh30k_ledger::types::Capabilities;
-pub use meter::{DRIFT_WINDOW, DriftWindow, RELIABILITY_PRIOR_FAILURES, RELIABILITY_PRIOR_SUCCESSES, reliability_ppm};
+pub use meter::{
+    DRIFT_WINDOW, DriftWindow, Outcomes, RELIABILITY_PRIOR_FAILURES, RELIABILITY_PRIOR_SUCCESSES, reliability_ppm,
+};
 pub use record::{AgentRegistration, AgentState, EnergySource, Record};
 pub use sector::{Registry, RegistryError};
 pub use sketch::{LogSketch, SKETCH_RELATIVE_ERROR_PPM};
