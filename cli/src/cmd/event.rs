@@ -123,7 +123,7 @@ pub(crate) enum Event {
 #[derive(Args)]
 pub(crate) struct EventOptions {
     /// How arrival at T is brought about: hold until T, or throw so that it lands at T. When not given: hold; but `ask` and
-    /// `broadcast` wait for no T unless this, --sure or --in-ms asks for one.
+    /// a `broadcast` without --agents wait for no T unless this, --sure or --in-ms asks for one.
     #[arg(long, value_enum)]
     strategy: Option<StrategyName>,
     /// The share that is to arrive at T, such as 99.9%; 100% waits for the slowest and a standby [default: 99%, or 100% of --agents]
@@ -197,7 +197,7 @@ impl Event {
         match self {
             Self::Cascade { options, mode: Some(mode), effects } => {
                 let order = EventOrder { effects, ..options.order(EventKind::Cascade, Vec::new()) };
-                steps::run(session, &options.key, mode, &order)
+                steps::run(session, &options.key, mode, &council::with_time_for_programs(&session.client()?, order))
             }
             Self::Cascade { options, mode: None, effects } => {
                 let order = EventOrder { effects, ..options.order(EventKind::Cascade, Vec::new()) };
@@ -252,9 +252,13 @@ impl EventOptions {
 
     /// The event these options want.
     fn order(&self, kind: EventKind, payload: Vec<u8>) -> EventOrder {
-        let only_informs =
-            matches!(kind, EventKind::Ask | EventKind::Broadcast) && self.in_ms.is_none() && self.sure_ppm.is_none();
-        let usual = if only_informs { Strategy::AtOnce } else { Strategy::Hold };
+        // Only what is held reaches a program; sent at once, its node would acknowledge for one that is not even there.
+        let only_informs = kind == EventKind::Ask || kind == EventKind::Broadcast && self.agents.is_empty();
+        let usual = if only_informs && self.in_ms.is_none() && self.sure_ppm.is_none() {
+            Strategy::AtOnce
+        } else {
+            Strategy::Hold
+        };
         EventOrder {
             kind,
             when: self.when(),
@@ -403,7 +407,22 @@ fn print_truth(report: &EventReport, rows: &[ReleaseRow]) {
 
 #[cfg(test)]
 mod tests {
-    use super::question_word;
+    use clap::Parser;
+
+    use super::{EventKind, EventOptions, Strategy, question_word};
+
+    #[derive(Parser)]
+    struct Typed {
+        #[command(flatten)]
+        options: EventOptions,
+    }
+
+    #[test]
+    fn a_broadcast_that_names_agents_is_held() {
+        let strategy =
+            |words: &str| Typed::parse_from(words.split(' ')).options.order(EventKind::Broadcast, Vec::new()).strategy;
+        assert_eq!([strategy("broadcast"), strategy("broadcast --agents 7")], [Strategy::AtOnce, Strategy::Hold]);
+    }
 
     #[test]
     fn questions_in_words_become_the_word_agents_know() {

@@ -30,6 +30,8 @@ use super::wire::{AnswerCount, Message};
 const WAIT_US: i64 = 2_000_000;
 /// Plans and events that wait, at most.
 const WAITING_MAX: usize = 64;
+/// T of what is sent at once is when it was planned, and no older than this: a session is judged by T, and must not outlive its end.
+const AT_ONCE_AGE_MAX_US: i64 = 5_000_000;
 
 pub(super) struct Orchestrator {
     /// The parent of all sectors.
@@ -322,7 +324,9 @@ fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
         return Err(EventError::Expired { late_ms: late_us / 1_000 });
     }
     let ahead_us = event.target.since_us(now.mesh);
-    if ahead_us <= 0 && event.strategy != Strategy::AtOnce {
+    // Effects never happen after T (ADR 0007).
+    let age_max_us = if event.strategy == Strategy::AtOnce && !event.effects { AT_ONCE_AGE_MAX_US } else { 0 };
+    if ahead_us.saturating_add(age_max_us) <= 0 {
         return Err(EventError::InPast { past_ms: ahead_us.saturating_neg() / 1_000 });
     }
     if ahead_us > MAX_AHEAD_US {

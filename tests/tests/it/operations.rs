@@ -145,7 +145,8 @@ fn questions(setup: &Setup) {
     let shown = setup.says(&["event", "ask", "class"]);
     assert!(shown.contains("agreement: ") && shown.contains("differ"), "{shown}");
 
-    let beyond = setup.shell.run(&["event", "ask", "What is 2+2?", "--sample", "10", "--json"]);
+    // All ten must be heard, which takes standbys: replayed links lose messages.
+    let beyond = setup.shell.run(&["event", "ask", "What is 2+2?", "--sample", "10", "--sure", "100%", "--json"]);
     refused(&beyond, 1, &["10 of 10 agents contradict", "can't do what is asked", "context_hash, class"]);
     let beyond: Value = serde_json::from_str(&beyond.stdout).unwrap();
     assert_eq!((number(&beyond, "/report/ready"), number(&beyond, "/report/conflict")), (0, 10), "{beyond}");

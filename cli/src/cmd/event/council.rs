@@ -84,7 +84,7 @@ pub(super) fn verify(session: &Session, file: &Path) -> Result<()> {
 /// A cascade or broadcast that names attached agents is held until a T at which their programs are done.
 pub(super) fn with_time_for_programs(client: &ApiClient, order: EventOrder) -> EventOrder {
     let reaches_programs = matches!(order.kind, EventKind::Cascade | EventKind::Broadcast)
-        && order.strategy != Strategy::Throw
+        && order.strategy == Strategy::Hold
         && !order.agents.is_empty();
     if !reaches_programs || order.when != When::Best {
         return order;
@@ -93,7 +93,7 @@ pub(super) fn with_time_for_programs(client: &ApiClient, order: EventOrder) -> E
         CouncilRequest { agents: order.agents.clone(), sample: Some(MAX_MEMBERS as u32), ..CouncilRequest::default() };
     // Refused when it names no program; whatever else is wrong is said by the event's own plan.
     let Ok(plan) = councils::plan(client, &request) else { return order };
-    EventOrder { strategy: Strategy::Hold, when: When::In { us: plan.lead_us, if_near: IfNear::Best }, ..order }
+    EventOrder { when: When::In { us: plan.lead_us, if_near: IfNear::Best }, ..order }
 }
 
 fn print_question(session: &Session, report: &CouncilReport) {
@@ -118,7 +118,7 @@ fn print_answers(session: &Session, report: &CouncilReport) -> Result<()> {
     if !report.groups.is_empty() {
         line("");
         line("Proved: each answer matches its commitment and is signed by its host, and all");
-        line("were fixed before any was revealed. The times are the hosts' own word.");
+        line("were fixed before any of them was revealed. The times are the hosts' own word.");
     }
     Ok(())
 }

@@ -11,12 +11,14 @@ use super::until::until;
 use mesh30k_api::events::EventReport;
 
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A plan leaves no room for a machine that stalls, and unlike a client these tests do not try again.
+const STALL_US: i64 = 2_000_000;
 
 async fn run(trio: &Trio, kind: EventKind, strategy: Strategy, payload: &[u8]) -> (EventId, EventReport) {
     let word = if strategy == Strategy::Hold { "hold" } else { "throw" };
     let plan = trio.plan(word).await;
     assert!(plan.feasible && plan.enrolled == AGENTS, "{plan:?}");
-    let event = signed(kind, strategy, plan.at_us + 100_000, payload);
+    let event = signed(kind, strategy, plan.at_us + STALL_US, payload);
     let id = trio.nodes[0].start(event, Admission::InTime).await.unwrap();
     let before = trio.nodes[0].report(id).unwrap();
     assert_eq!((before.enrolled, before.state.as_str()), (AGENTS, "planned"), "denominators are fixed at dispatch");
@@ -117,7 +119,7 @@ async fn a_node_that_keeps_no_sector_watches_all_of_them_once_it_is_asked_to_pla
     let ask = PlanAsk::everybody(Strategy::Hold);
     let plan = outsider.plan_for(ask).await.unwrap();
     assert!(plan.feasible && plan.enrolled == AGENTS, "the plan waits for the reports it needs: {plan:?}");
-    let event = signed(EventKind::Cascade, Strategy::Hold, plan.at_us + 100_000, b"");
+    let event = signed(EventKind::Cascade, Strategy::Hold, plan.at_us + STALL_US, b"");
     let id = outsider.start(event, Admission::InTime).await.unwrap();
     let report = outsider.wait_report(id, PATIENCE).await.unwrap();
     assert!(report.state == "complete" && report.ready * 10 >= AGENTS * 9, "{report:?}");

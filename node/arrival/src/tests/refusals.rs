@@ -70,6 +70,11 @@ async fn each_bad_event_has_its_own_refusal() {
 
     let past = cascade(wall_us() - 1_500_000);
     assert!(matches!(bench.refusal(past, "start_in_past").await, EventError::InPast { past_ms: 1_500.. }));
+    for (age_us, effects) in [(60_000_000, false), (1_000_000, true)] {
+        let backdated =
+            Event { strategy: Strategy::AtOnce, effects, ttl_ms: 600_000, ..soon_event(wall_us() - age_us) };
+        assert!(matches!(bench.refusal(sign(backdated), "start_in_past").await, EventError::InPast { .. }));
+    }
     let over = cascade(wall_us() - 60_000_000);
     assert!(matches!(bench.refusal(over, "start_expired").await, EventError::Expired { late_ms: 50_000.. }));
     let far = cascade(wall_us() + 90_000_000_000);

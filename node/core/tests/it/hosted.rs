@@ -389,3 +389,26 @@ fn a_slot_waits_for_its_program_and_the_lead_does_not_learn_how_long() {
     assert!(matches!(said(ProgramState::Failed)[..], [AnswerBody::Conflict { .. }]));
     assert_eq!(said(ProgramState::Working), []);
 }
+
+#[test]
+fn a_program_that_was_done_before_the_prepare_is_armed_when_that_comes() {
+    let (agent, target) = (AgentId(1), LocalTimeUs(START + 5_000_000));
+    let signed = event(target.0, Strategy::Hold);
+    let id = signed.event.id;
+    let mut host = HostedAgents::within(NodeId(1), Some(ReplayedEnvironment::new(1, replay())));
+    host.add(
+        START,
+        HostedAgent { agent, class: AgentClass::F, capabilities: Capabilities::ATTACHED.0, cluster: CLUSTER },
+    );
+    host.on_message(START, &HostMessage::Stage(signed));
+    host.on_program(START, id, agent, ProgramState::Done);
+    assert_eq!(host.poll(START), []);
+    let entries = vec![PrepareEntry { agent, slot: agent, target, start: target.minus_us(1_000) }];
+    let prepare = HostPrepare { cluster: CLUSTER, event: id, sent_at: MeshTimeUs(START), entries };
+    host.on_message(START, &HostMessage::Prepare(prepare));
+    let actions = (0..8).flat_map(|seconds| host.poll(START + seconds * 1_000_000));
+    let mut answers =
+        actions.flat_map(|action| if let HostedAction::Reply(reply) = action { reply.answers } else { Vec::new() });
+    let first = answers.next().map(|answer| answer.body);
+    assert!(matches!(first, Some(AnswerBody::Armed { armed, .. }) if armed.0 <= START + 1_000_000), "{first:?}");
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mesh30k_api::client::events::{EventOrder, start, wait};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::mesh::{AgentRow, SectorRow};
-use mesh30k_core::event::Strategy;
+use mesh30k_core::event::{EVERYBODY_PPM, Strategy};
 use mesh30k_ledger::types::{AgentClass, Height, NodeId};
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::history::Acknowledged;
@@ -125,8 +125,9 @@ fn sector(mesh: &TestMesh, number: u32) -> Result<SectorRow, String> {
 
 fn cascade(mesh: &TestMesh, number: u32) -> EventReport {
     let operator = mesh.wallet(OPERATOR, number);
+    let order = EventOrder { sure_ppm: Some(EVERYBODY_PPM), ..EventOrder::cascade(Strategy::Hold) };
     let started = wait_until("the mesh plans a cascade", PLAN_MAX, || {
-        start(&operator, &EventOrder::cascade(Strategy::Hold)).map_err(|error| error.to_string())
+        start(&operator, &order).map_err(|error| error.to_string())
     });
     wait(operator.client(), &started, SUMMARY_MAX).unwrap()
 }

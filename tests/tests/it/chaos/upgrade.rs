@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesh30k_api::client::events::{EventOrder, start, wait};
 use mesh30k_api::client::wallet::Wallet;
-use mesh30k_core::event::Strategy;
+use mesh30k_core::event::{EVERYBODY_PPM, Strategy};
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
@@ -77,7 +77,11 @@ fn proposal() -> Operation {
 
 fn cascade(operator: &Wallet) {
     // A late summary, for this machine is busy with seven nodes: what is checked is who takes part, not how exactly they arrive.
-    let order = EventOrder { summary_after: Duration::from_secs(3), ..EventOrder::cascade(Strategy::Hold) };
+    let order = EventOrder {
+        sure_ppm: Some(EVERYBODY_PPM),
+        summary_after: Duration::from_secs(3),
+        ..EventOrder::cascade(Strategy::Hold)
+    };
     let started = wait_until("the mesh plans a cascade", RETURN_MAX, || {
         start(operator, &order).map_err(|error| error.to_string())
     });

@@ -79,7 +79,8 @@ impl<H: Environment> HostedAgents<H> {
         }
         // Who corrects T corrects what was reckoned from it.
         let start = start.plus_us(target.since_us(told));
-        let start_us = (start > now).then(|| {
+        // A program has worked since the event was staged, and may be done.
+        let start_us = (start > now && !self.programs.contains_key(&key)).then(|| {
             let due_us = hosted.around.true_time_of(start);
             due_us.saturating_add(hosted.around.timer_late_us(due_us))
         });
