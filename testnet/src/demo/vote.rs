@@ -15,11 +15,12 @@ use serde::Serialize;
 
 use super::Stage;
 
-/// What the vote adds to the hold, ms: far more than plans differ among themselves, or shrink while links are still being
-/// learned.
-const MARGIN_MS: u64 = 2_000;
+/// What the vote adds to the hold, ms: little, for it stays with every event that the user tries afterwards.
+const MARGIN_MS: u64 = 200;
 /// How much of it must show in the lead time of a plan.
-const SHOWN_MS: i64 = 1_000;
+const SHOWN_MS: i64 = 100;
+/// Plans are for the quicker agents: their lead time hardly moves while the tails of slow links are still being learned.
+const QUICKER_PPM: u32 = 500_000;
 /// How long a proposal or vote may take to be final.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long voting and timelock may take, in looks.
@@ -129,7 +130,7 @@ pub fn close(stage: &Stage<'_>, vote: &OpenVote) -> Result<VoteRun> {
         vote.to_ms
     ));
     console.text(&format!(
-        "Proposal {}: {} with {} of all voting power for it. Lead time of a hold: {} ms before, {} ms after.",
+        "Proposal {}: {} with {} of all voting power for it. Lead time for half of the agents: {} ms before, {} ms after.",
         run.proposal,
         run.status,
         percent(run.yes_uftns, run.total_uftns),
@@ -153,9 +154,9 @@ fn executed(stage: &Stage<'_>, proposal: ProposalId) -> Result<ProposalRow> {
     Ok(row)
 }
 
-/// Lead time that a hold of everybody needs now, microseconds: the median of some plans.
+/// Lead time that a hold of the quicker agents needs now, microseconds: the median of some plans.
 fn lead_us(stage: &Stage<'_>) -> Result<i64> {
-    let order = EventOrder::cascade(Strategy::Hold);
+    let order = EventOrder { sure_ppm: Some(QUICKER_PPM), ..EventOrder::cascade(Strategy::Hold) };
     let plans = (0..PLANS).map(|_| {
         let plan = events::plan(stage.operator.client(), &order)?;
         Ok(plan.earliest_us.saturating_sub(plan.now_us))
