@@ -15,6 +15,7 @@ the local testnet's first one or the one that joined.
 import http.client
 import json
 import os
+import sys
 import threading
 import time
 import traceback
@@ -177,10 +178,13 @@ class Agent:
             verb, body = "done", {"output": text, "usage": job.usage}
         except Fail as failure:
             verb, body = "fail", {"reason": str(failure), "retry": failure.retry}
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             # The details are the owner's business, not the requester's.
-            traceback.print_exc()
-            job._log.append(traceback.format_exc())
+            # They may quote a stranger, who is not to steer the terminal.
+            trace = "".join(c if c.isprintable() or c == "\n" else " "
+                            for c in traceback.format_exc()[-8192:])
+            sys.stderr.write(trace)
+            job._log.append(trace)
             verb, body = "fail", {"reason": f"it raised {type(error).__name__}"}
         if job._log:
             self._beat(job)

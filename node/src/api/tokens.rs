@@ -7,7 +7,7 @@ use mesh30k_api::tokens::{OwnerAnswer, TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_api::work::Accepted;
 use mesh30k_core::attached::AgentName;
 
-use super::bearer::{Owner, Spending};
+use super::bearer::Owner;
 use super::extract::{Body, Segment};
 use super::problem::{ApiError, sentence};
 use super::state::ApiState;
@@ -18,18 +18,12 @@ type Answer<T> = Result<Json<T>, ApiError>;
 pub(super) fn routes() -> Router<ApiState> {
     Router::new()
         .route("/v1/owner", get(owner))
-        .route("/v1/token", get(own))
         .route("/v1/tokens", get(list).post(create))
         .route("/v1/tokens/{name}/revoke", post(revoke))
 }
 
 async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {
     Ok(Json(OwnerAnswer { folder: state.member()?.tokens.folder().to_owned() }))
-}
-
-/// A program asks what it has left.
-async fn own(State(state): State<ApiState>, Spending(id): Spending) -> Answer<TokenRow> {
-    Ok(Json(state.member()?.tokens.row(id).ok_or(TokenError::Unknown)?))
 }
 
 async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<TokenRow>> {

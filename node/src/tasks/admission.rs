@@ -5,6 +5,7 @@ use mesh30k_ledger::features::escrow::{Escrow, EscrowStatus};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 
+use super::bill::Bill;
 use super::refusal::TaskRefusal;
 use super::wire::{SkillCall, TaskModule, TaskRequest};
 
@@ -88,7 +89,7 @@ fn pays_for(escrow: &Escrow, request: &TaskRequest, call: &SkillCall) -> bool {
     escrow.task == task_name(&escrow.module, &call.inputs)
         && call.inputs.get(request.part as usize) == Some(&Hash::of(&request.input))
         && escrow.capability == call.skill.capability()
-        && escrow.amount_per_part.0 >= call.price_uftns
+        && call.price_uftns <= Bill::price_max_uftns(call.skill, escrow.amount_per_part.0, request.input.len())
 }
 
 #[cfg(test)]

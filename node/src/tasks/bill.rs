@@ -30,6 +30,11 @@ impl Bill {
         Self { skill, usage, cost_uftns: usage.map_or(price_uftns, |usage| usage.cost_uftns(price_uftns)) }
     }
 
+    /// The highest price of an agent that `amount_uftns` pays: once at least, and a model for reading all of the input.
+    pub(super) fn price_max_uftns(skill: Skill, amount_uftns: u64, input_bytes: usize) -> u64 {
+        amount_uftns / Self::new(skill, 1, None, input_bytes, 0).cost_uftns.max(1)
+    }
+
     /// The ledger pays by units of fuel: so much of it is worth the cost now, rounded up to a unit.
     pub(super) fn fuel(&self, state: &dyn StateRead) -> Result<u64, StateError> {
         let (now, parameters) = (query::tip(state)?.time, query::parameters(state)?);
@@ -37,5 +42,29 @@ impl Bill {
         let price = record.unwrap_or_else(|| CapabilityRecord::new(now, &parameters)).at(now, &parameters).price;
         let units = if price == 0 { 1 } else { self.cost_uftns.saturating_mul(PRICE_PER_UFTNS).div_ceil(price) };
         Ok(units.max(1).saturating_mul(FUEL_PER_UNIT))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_execution::energy::class_power_mw;
+    use mesh30k_ledger::features::escrow::carbon_ug;
+    use mesh30k_ledger::features::pricing::ChargeTerms;
+
+    use super::*;
+
+    #[test]
+    fn no_model_reads_a_book_for_the_price_of_a_page() {
+        assert_eq!([0, 4_000, 400_000].map(|bytes| Bill::price_max_uftns(Skill::Infer, 500, bytes)), [500, 500, 5]);
+        assert_eq!(Bill::price_max_uftns(Skill::Run, 500, 400_000), 500);
+    }
+
+    #[test]
+    fn the_carbon_of_a_slow_answer_is_reserved_for() {
+        let terms = ChargeTerms { carbon_price: 100_000, ..ChargeTerms::default() };
+        for (skill, seconds) in [(Skill::Infer, 600), (Skill::Run, 3_600), (Skill::Review, 3_600)] {
+            let charge = terms.carbon(carbon_ug(class_power_mw(skill.class()) * seconds, 480_000, 0).unwrap());
+            assert!(charge <= skill.carbon_reserve(), "{skill}: {charge}");
+        }
     }
 }

@@ -9,12 +9,14 @@ use mesh30k_api::work::DoneRequest;
 use mesh30k_core::attached::Offer;
 use mesh30k_terminal::wrap;
 
-use super::attempt::{Answer, Attempt, Door, broke};
+use super::attempt::{Answer, Attempt, Door, broke, refused};
 use crate::output::note;
 
 /// Lines that were typed and not looked at yet.
 const TYPED_MAX: usize = 256;
 const COLUMNS: usize = 80;
+/// Lines of a question: a stranger is not to flood the terminal.
+const LINES_MAX: usize = 1_000;
 
 pub(super) struct Person {
     typed: Mutex<Receiver<String>>,
@@ -30,6 +32,9 @@ impl Person {
 
 impl Door for Person {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
+        if offer.input.lines().count().max(offer.input.len() / COLUMNS) > LINES_MAX {
+            return Err(refused(format!("a person reads at most {LINES_MAX} lines of {COLUMNS} bytes")));
+        }
         let typed = self.typed.lock().unwrap_or_else(PoisonError::into_inner);
         if stdin().is_terminal() {
             // What was typed before the question is no answer to it.
@@ -43,6 +48,20 @@ impl Door for Person {
             Err(broke("the person passed it on"))
         } else {
             Ok(DoneRequest { output, usage: None })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::attempt::ask;
+    use super::*;
+
+    #[test]
+    fn a_flood_is_not_shown() {
+        let person = Person { typed: Mutex::new(sync_channel(1).1) };
+        for flood in ["\n".repeat(2_000), "x".repeat(100_000)] {
+            assert!(matches!(ask(&person, &flood, 60_000), Err((_, false))));
         }
     }
 }

@@ -114,6 +114,19 @@ impl TaskOrder {
         Ok(task_name(&self.module.hash()?, &self.input_hashes()))
     }
 
+    /// What `account` sets aside for the charges of one part.
+    ///
+    /// # Errors
+    /// When the node can't be asked, or the module is unknown.
+    pub fn reserve(&self, client: &ApiClient, account: &AccountId) -> Result<Uftns, TaskError> {
+        if let Some(reserve) = self.reserve_per_part {
+            return Ok(reserve);
+        }
+        let advised = advised_reserve(client, account, self.amount_per_part, &self.module.hash()?)?;
+        let slow = self.module.skill().map_or(Uftns::ZERO, Skill::carbon_reserve);
+        Ok(Uftns(advised.0.saturating_add(slow.0)))
+    }
+
     fn input_hashes(&self) -> Vec<Hash> {
         self.inputs.iter().map(|input| Hash::of(input)).collect()
     }
@@ -219,12 +232,7 @@ pub fn cancel(wallet: &Wallet, escrow: EscrowId) -> Result<String, WalletError> 
 /// [`TaskError`].
 pub fn open(wallet: &Wallet, order: &TaskOrder) -> Result<EscrowId, TaskError> {
     let module = order.module.hash()?;
-    // The advice reckons with the footprint of a module, and a model or a person may take minutes.
-    let least = order.module.skill().map_or(Uftns::ZERO, |_| order.amount_per_part);
-    let reserve_per_part = match order.reserve_per_part {
-        Some(reserve) => reserve,
-        None => advised_reserve(wallet.client(), &wallet.account(), order.amount_per_part, &module)?.max(least),
-    };
+    let reserve_per_part = order.reserve(wallet.client(), &wallet.account())?;
     let open = EscrowOpen {
         task: order.task()?,
         module,
@@ -262,9 +270,23 @@ pub fn work(
 ) -> Result<TaskResult, TaskError> {
     let (answers, failed) = dispatch_all(wallet.client(), order, escrow, parts, tell);
     // Who worked is paid, even when another part failed.
+    let result = pay(wallet, escrow, answers, tell)?;
+    failed.map_or(Ok(result), Err)
+}
+
+/// Pays parts that were done, each against its receipt, and checks the proof of each payment. Waits for no agent.
+///
+/// # Errors
+/// [`TaskError`].
+pub fn pay(
+    wallet: &Wallet,
+    escrow: EscrowId,
+    answers: Vec<(u32, DispatchAnswer)>,
+    tell: &(dyn Fn(Progress) + Sync),
+) -> Result<TaskResult, TaskError> {
     let releases = release_all(wallet, escrow, &answers)?;
     let genesis = wallet.client().genesis()?;
-    let of = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+    let of = u32::try_from(answers.len()).unwrap_or(u32::MAX);
     let mut result =
         TaskResult { escrow, parts: Vec::new(), price_uftns: 0, carbon_ug: 0, energy_mj: 0, receipts_verified: 0 };
     for ((part, answer), release) in answers.into_iter().zip(releases) {
@@ -290,7 +312,7 @@ pub fn work(
         let paid = u32::try_from(result.parts.len()).unwrap_or(u32::MAX);
         tell(Progress::Released { part: paid, of });
     }
-    failed.map_or(Ok(result), Err)
+    Ok(result)
 }
 
 /// Has these parts of an open escrow done and pays none: that stays with the opener, or with a claim of the host.

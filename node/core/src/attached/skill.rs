@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::{AgentClass, Capabilities, Hash};
+use mesh30k_ledger::types::{AgentClass, Capabilities, Hash, Uftns};
 use serde::{Deserialize, Serialize};
 
 /// A kind of work that takes a text and gives one.
@@ -81,6 +81,16 @@ impl Skill {
             Self::Run => 1_000_000,
             Self::Infer => 10_000_000,
             Self::Review => 60_000_000,
+        }
+    }
+
+    /// Set aside for carbon, which grows with time whatever the price: work whose charge is not covered is lost. At the default price and
+    /// 480 g a kWh this is ten minutes of a model, and an hour of the others.
+    #[must_use]
+    pub const fn carbon_reserve(self) -> Uftns {
+        match self {
+            Self::Infer => Uftns::ftns(2),
+            Self::Run | Self::Review => Uftns::ftns(1),
         }
     }
 

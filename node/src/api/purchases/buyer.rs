@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mesh30k_api::client::ApiClient;
-use mesh30k_api::client::tasks::{Module, TaskOrder, advised_reserve};
+use mesh30k_api::client::tasks::{Module, TaskOrder};
 use mesh30k_api::client::wallet::Wallet;
 use mesh30k_api::purchases::{PurchaseRequest, PurchaseState};
 use mesh30k_core::attached::Skill;
@@ -22,9 +22,6 @@ use crate::attached::Tokens;
 const INPUT_BYTES_MAX: usize = 512 << 10;
 /// The longest answer of a model that is paid for.
 const ANSWER_TOKENS_MAX: u64 = 4_096;
-/// The carbon charge grows with time, whatever the price, and work whose charge is not covered is lost. At the default price of carbon this
-/// is 10 g: six minutes of 250 W at 400 g a kWh.
-const RESERVE_MIN: Uftns = Uftns::ftns(1);
 /// Less than the ten minutes after which OpenAI's clients ask again, and would pay again.
 const INFER_DEADLINE_MS: u64 = 540_000;
 
@@ -95,9 +92,7 @@ impl Buyer {
     fn quote(&self, request: PurchaseRequest) -> Result<(Payer, TaskOrder), ApiError> {
         let client = ApiClient::new(&self.api.to_string());
         let (mut order, account) = (order_of(&client, request)?, self.account());
-        let module = order.module.hash().map_err(not_now)?;
-        let advised = advised_reserve(&client, &account, order.amount_per_part, &module).map_err(not_now)?;
-        order.reserve_per_part = Some(advised.max(RESERVE_MIN));
+        order.reserve_per_part = Some(order.reserve(&client, &account).map_err(not_now)?);
         let (balance, most) = (client.account(&account).map_err(not_now)?.balance_uftns, most_cost(&order));
         if balance < most {
             return Err(ApiError::refused(format!(

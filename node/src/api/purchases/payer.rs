@@ -57,9 +57,9 @@ impl Payer {
     }
 
     fn work(&self, order: &TaskOrder, escrow: EscrowId) -> Result<PartResult, TaskError> {
-        // Others sign while the agent works; asked again, the node answers with the same receipt.
-        tasks::work_unpaid(self.wallet.client(), order, escrow, &[0], &|_| ())?;
-        let mut paid = self.in_turn(|| tasks::work(&self.wallet, order, escrow, &[0], &|_| ()))?;
+        // Others sign while the agent works.
+        let done = tasks::work_unpaid(self.wallet.client(), order, escrow, &[0], &|_| ())?;
+        let mut paid = self.in_turn(|| tasks::pay(&self.wallet, escrow, done.clone(), &|_| ()))?;
         paid.parts.pop().ok_or(TaskError::Parts(0))
     }
 

@@ -91,7 +91,7 @@ impl Dispatcher {
             class: Some(call.skill.class()),
             name: call.name,
             parts: CANDIDATES_MAX,
-            max_price_uftns: Some(escrow.amount_per_part.0),
+            max_price_uftns: Some(Bill::price_max_uftns(call.skill, escrow.amount_per_part.0, order.input.len())),
             max_finish_us: None,
             price_weight_ppm: PRICE_WEIGHT_PPM,
             carbon_weight_ppm: CARBON_WEIGHT_PPM,
