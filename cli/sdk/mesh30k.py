@@ -278,6 +278,8 @@ def _find_node():
             folder = _request(node, "GET", "/v1/owner")["folder"]
         except _UNREACHABLE:
             continue
-        return node, json.loads(Path(folder, "owner.token").read_text())
+        # Whoever answered may name another node's folder: ask the token's own.
+        owner = json.loads(Path(folder, "owner.token").read_text())
+        return owner["api"], owner["token"]
     raise OSError("no node runs here; start one with `mesh30k join` or"
                   " `mesh30k testnet up`, or name one in MESH30K_API")

@@ -189,7 +189,7 @@ impl Node {
         let profile = HostProfile { store_id, findings, region, agents: agents::kinds(&config.agents) };
         let me = register(profile.clone(), &foundation, &identity, &stop, &progress, &state).await;
         let groups = foundation.groups(me)?;
-        let parts = MemberParts { config, me, identity, groups: &groups, harness, metrics, grid, stop: &stop };
+        let parts = MemberParts { config, api, me, identity, groups: &groups, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&foundation, &data, profile, parts)?;
         let arrival = started.arrival.clone();
         // Both are set here and nowhere else.
@@ -319,6 +319,7 @@ async fn register(
 
 struct MemberParts<'a> {
     config: &'a Config,
+    api: std::net::SocketAddr,
     me: NodeId,
     identity: Arc<NodeIdentity>,
     groups: &'a GroupSet<RaftRuntime>,
@@ -335,11 +336,11 @@ fn start_member(
     profile: HostProfile,
     parts: MemberParts<'_>,
 ) -> Result<(MeshService, Member), NodeError> {
-    let MemberParts { config, me, identity, groups, harness, metrics, grid, stop } = parts;
+    let MemberParts { config, api, me, identity, groups, harness, metrics, grid, stop } = parts;
     let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
     let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
     let seating = Seating::open(&data.attached(), me, ledger.clone(), registrar)?;
-    let (attached, tokens) = (seating.attached().clone(), Tokens::open(&data.attached())?);
+    let (attached, tokens) = (seating.attached().clone(), Tokens::open(&data.attached(), api)?);
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
     let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
     let service = MeshService::start(MeshParts {

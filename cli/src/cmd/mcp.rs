@@ -8,11 +8,13 @@ use clap::Args;
 use crate::output::note;
 use crate::session::Session;
 
+pub(super) const TOKEN_VARIABLE: &str = "MESH30K_TOKEN";
+
 #[derive(Args)]
 #[command(after_help = "Example: MESH30K_TOKEN=$(cat assistant.token) mesh30k mcp")]
 pub(crate) struct Mcp {
     /// What `token new` printed; without one no agent works. Prefer the variable: other users can read arguments.
-    #[arg(long, env = "MESH30K_TOKEN", hide_env_values = true)]
+    #[arg(long, env = TOKEN_VARIABLE, hide_env_values = true)]
     token: Option<String>,
 }
 

@@ -232,7 +232,9 @@ pub(super) fn tell(quiet: bool, progress: Progress) {
     match progress {
         Progress::Opened { escrow } => note(format_args!("escrow {escrow} is open")),
         Progress::Done { part, of } => note(format_args!("{part} of {of} parts done")),
-        Progress::Released { part, of } if part == of => note(format_args!("{of} parts paid, every payment proven")),
+        Progress::Released { part, of } if part == of => {
+            note(format_args!("{of} of {of} parts paid, every payment proven"))
+        }
         Progress::Released { .. } => {}
         Progress::Cancelled { outcome } => note(outcome),
         Progress::Kept { escrow, reason } => note(format_args!(
@@ -268,9 +270,9 @@ pub(super) fn print(session: &Session, module: &str, result: &TaskResult) -> Res
     let headings = ["part", "agent", "node", "ms", "energy", "CO2e", "price"];
     table(&headings, &[0, 1, 2, 3, 4, 5, 6], rows.collect());
     line(format!(
-        "{} parts, {} payments proven offline; price {}, {} ({}), {} CO2e",
-        result.parts.len(),
+        "{} of {} payments proven offline; price {}, {} ({}), {} CO2e",
         result.receipts_verified,
+        result.parts.len(),
         Uftns(result.price_uftns),
         units::energy(result.energy_mj),
         result.parts.first().map_or("nothing ran", |part| part.energy_method.as_str()),

@@ -18,7 +18,7 @@ use ureq::config::ConfigBuilder;
 use ureq::typestate::AgentScope;
 
 use crate::problem::Problem;
-use crate::tokens::{OWNER_TOKEN_FILE, OwnerAnswer};
+use crate::tokens::{OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
 
 /// Longest wait for an answer that the caller did not bound itself.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -92,16 +92,20 @@ impl ApiClient {
     /// When the node can't be asked, or its folder can't be read from here.
     pub fn as_owner(&self) -> Result<Self, ClientError> {
         let path = self.get::<OwnerAnswer>("/v1/owner")?.folder.join(OWNER_TOKEN_FILE);
-        let token = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<String>(&bytes)?));
-        let token = token.map_err(|error| {
-            let detail = format!(
-                "{} can't be read ({error}); do this on the node's machine, as the user it runs as",
-                path.display()
-            );
-            let (kind, title) = ("unauthorized".to_owned(), "Not without a token".to_owned());
-            ClientError::Refused(Problem { kind, title, status: 401, detail })
-        })?;
-        Ok(self.clone().with_token(&token))
+        let owner = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<OwnerToken>(&bytes)?));
+        let path = path.display();
+        let detail = match owner {
+            Ok(owner) if owner.is_for(&self.base) => return Ok(self.clone().with_token(&owner.token)),
+            Ok(owner) => format!(
+                "{path} is for the node at {}, not for {}; ask that one, without a tunnel",
+                owner.api, self.base
+            ),
+            Err(error) => {
+                format!("{path} can't be read ({error}); do this on the node's machine, as the user it runs as")
+            }
+        };
+        let (kind, title) = ("unauthorized".to_owned(), "Not without a token".to_owned());
+        Err(ClientError::Refused(Problem { kind, title, status: 401, detail }))
     }
 
     /// The address this client asks.

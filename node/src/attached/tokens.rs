@@ -1,10 +1,11 @@
 //! The owner's token, and those that spend from the node's account up to a limit.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_api::tokens::{OWNER_TOKEN_FILE, TokenRequest, TokenRow};
+use mesh30k_api::tokens::{OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow};
 use mesh30k_core::attached::AgentName;
 use mesh30k_ledger::types::{Hash, Uftns};
 
@@ -56,20 +57,23 @@ pub(super) fn id_of(token: &str) -> TokenId {
 }
 
 impl Tokens {
-    /// Reads the tokens of a folder, and makes the owner's the first time.
+    /// Reads the tokens of a folder, and makes the owner's when the node first listens at `api`.
     ///
     /// # Errors
     /// Files that can't be read or written.
-    pub fn open(folder: &Path) -> Result<Self, TokenError> {
+    pub fn open(folder: &Path, api: SocketAddr) -> Result<Self, TokenError> {
         let path = folder.join(OWNER_TOKEN_FILE);
-        let mut owner: String = store::load(&path)?;
-        if owner.is_empty() {
-            owner = fresh()?;
-            store::save(&path, &owner)?;
-        }
+        let owner = match store::load::<Option<OwnerToken>>(&path)? {
+            Some(owner) if owner.api == api => owner,
+            _ => {
+                let owner = OwnerToken { api, token: fresh()? };
+                store::save(&path, &owner)?;
+                owner
+            }
+        };
         let spenders = Arc::new(Mutex::new(store::load(&folder.join(FILE))?));
         let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-        Ok(Self { folder, owner: id_of(&owner), spenders })
+        Ok(Self { folder, owner: id_of(&owner.token), spenders })
     }
 
     #[must_use]
@@ -179,13 +183,13 @@ mod tests {
     #[test]
     fn a_limit_outlives_the_process_and_the_token_is_not_on_disk() {
         let (dir, name) = (tempfile::tempdir().unwrap(), "editor".parse().unwrap());
-        let tokens = Tokens::open(dir.path()).unwrap();
+        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
         let token = tokens.create(TokenRequest { name, limit_uftns: Uftns(10) }).unwrap();
         let id = tokens.spender(&token).unwrap();
         tokens.charge(id, Uftns(9)).unwrap();
         tokens.refund(id, Uftns(2)).unwrap();
         assert!(!std::fs::read_to_string(dir.path().join(FILE)).unwrap().contains(&token));
-        let tokens = Tokens::open(dir.path()).unwrap();
+        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
         assert!(matches!(tokens.charge(id, Uftns(4)), Err(TokenError::Limit { left: Uftns(3), .. })));
         assert!(!tokens.is_owner(&token) && !tokens.is_owner(""));
         tokens.revoke(name).unwrap();

@@ -12,6 +12,7 @@ use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 use super::attempt::{Answer, Attempt, Door, broke, refused};
+use crate::cmd::mcp::TOKEN_VARIABLE;
 
 /// The same for the same work, so that a program can have its effects once.
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
@@ -33,7 +34,8 @@ const ENDS: usize = 3;
 impl Door for Program {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
         let mut command = Command::new(&self.path);
-        command.args(&self.arguments).env(KEY_VARIABLE, offer.key.to_string()).env_remove(PASSPHRASE_VARIABLE);
+        command.args(&self.arguments).env(KEY_VARIABLE, offer.key.to_string());
+        command.env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE);
         // In a group of its own, so that what it forks ends with it.
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
         let mut child = command.spawn().map_err(|error| broke(format!("its program can't be started: {error}")))?;
