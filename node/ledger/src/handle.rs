@@ -4,6 +4,7 @@ mod checkpoint;
 mod intake;
 mod past;
 mod proofs;
+mod waiting;
 
 pub(crate) use intake::Origin;
 pub use intake::SubmitError;
@@ -12,7 +13,6 @@ pub use proofs::StateProofError;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -223,47 +223,6 @@ impl LedgerHandle {
             return Ok(TxStatus::Ordered(height));
         }
         Ok(if self.pool().contains(id) { TxStatus::Accepted } else { TxStatus::Unknown })
-    }
-
-    /// Waits until a transaction is final, at most `timeout`; then says how far it has come.
-    ///
-    /// # Errors
-    /// Storage that fails.
-    pub async fn wait_final(&self, id: &TxId, timeout: Duration) -> Result<TxStatus, StateError> {
-        // Asked before the older blocks are, so that none slips in between.
-        let mut awaited = match self.0.recent.get_or_await(id) {
-            Ok((height, outcome)) => return Ok(TxStatus::Final(height, outcome)),
-            Err(awaited) => awaited,
-        };
-        // What waits in the pool is in none of them.
-        if timeout.is_zero() || !self.pool().contains(id) {
-            let status = self.status_of(id)?;
-            if timeout.is_zero() || matches!(status, TxStatus::Final(..)) {
-                return Ok(status);
-            }
-        }
-        match tokio::time::timeout(timeout, awaited.word()).await {
-            Ok(Some((height, outcome))) => Ok(TxStatus::Final(height, outcome)),
-            // What is said then is how far it has come.
-            _ => self.status_of(id),
-        }
-    }
-
-    /// Waits until all of these are final, at most `timeout`; gives those that are, in no particular order.
-    pub async fn wait_all(&self, ids: Vec<TxId>, timeout: Duration) -> Vec<(Height, Outcome)> {
-        let mut finals = self.finals();
-        let (mut left, mut done) = (ids, Vec::new());
-        let wait = async {
-            loop {
-                left.retain(|id| self.0.recent.get(id).map(|found| done.push(found)).is_none());
-                if left.is_empty() || finals.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        // What is not final in time is not among the answers.
-        let _ = tokio::time::timeout(timeout, wait).await;
-        done
     }
 
     /// Told of every block that becomes final here.

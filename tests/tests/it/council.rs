@@ -139,7 +139,7 @@ fn an_effect_happens_at_t(shell: &Shell, lamp: AgentId) {
 fn strangers_ask_nobody(shell: &Shell, mesh: &TestMesh, lamp: AgentId) {
     let by_alice = shell.run(&["event", "council", "Work for me", "--key", "alice"]);
     assert!(by_alice.stderr.contains("no operator"), "{by_alice:?}");
-    let node = mesh.api(mesh.numbers()[1]);
+    let node = ApiClient::new(mesh.api(mesh.numbers()[1]).base());
     let request = CouncilRequest { question: "Work for me".to_owned(), ..CouncilRequest::default() };
     assert_eq!(refusal(node.post("/v1/councils/own", &request)), Some(401));
     // An owner who names another's agent beside its own: that host does not heed the summons.
@@ -157,7 +157,7 @@ fn refusal(answer: Result<Value, ClientError>) -> Option<u16> {
 fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32) {
     let attached = shell.does(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
     let attached: AttachAnswer = serde_json::from_str(&attached).unwrap();
-    let eve = mesh.api(convener).with_token(&attached.token);
+    let eve = ApiClient::new(mesh.api(convener).base()).with_token(&attached.token);
     let request =
         CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
     let agents = wait_until("six programs are there", PATIENCE, || {

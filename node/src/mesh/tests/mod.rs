@@ -124,7 +124,8 @@ async fn a_freeze_is_obeyed_everywhere_on_receipt_and_a_thaw_lifts_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_of_an_unknown_version_are_answered_within_a_quota() {
     let nodes = World::new(5, HOSTS).start().await;
-    let (asker, asked) = (nodes[4].handle().post().control(), nodes[3].handle().post().control().local_peer_id());
+    let (asker, asked) = (nodes[4].handle().post().control(), nodes[0].handle().post().control().local_peer_id());
+    until("the two are connected", Duration::from_secs(60), || asker.is_connected(&asked)).await;
     let ask = || asker.request(asked, lanes::CONTROL, vec![200_u8, 0].into(), Duration::from_secs(20));
     let (per_minute, mut answered) = (access::CONTROL_VOID.quota.per_minute, 0);
     let refusal = loop {
