@@ -46,7 +46,7 @@ fn ask(operator: &Wallet, nodes: &[ApiClient]) -> (u128, i64) {
 }
 
 #[test]
-#[ignore = "160 events on a quiet machine, four minutes: `make soak ARGS=lead_times::`"]
+#[ignore = "160 events on a quiet machine, five minutes: `make soak ARGS=lead_times::`"]
 fn the_default_t_is_near_and_what_is_foretold_happens() {
     let mesh = TestMesh::start(8, 4, 600);
     let operator = mesh.wallet(OPERATOR, 1);

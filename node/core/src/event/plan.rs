@@ -13,7 +13,7 @@ pub const DEFAULT_SURE_PPM: u32 = 990_000;
 /// Everybody: the slowest agent has its time, and a standby after it.
 pub const EVERYBODY_PPM: u32 = 1_000_000;
 /// Of the misses that a wanted share allows, so many may be for lack of time. The rest is left to clocks, timers and losses.
-const LATE_SHARE: f64 = 0.5;
+const LATE_SHARE: f64 = 0.6;
 
 /// What is asked of the mesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +81,8 @@ pub fn plan(
     let longest_us = round_us(longest_us).saturating_add(request.slack_us.max(0));
     let needs_us = match request.strategy {
         Strategy::Hold => request.nearest_us(report, longest_us).saturating_add(params.hold_margin_us),
-        Strategy::Throw | Strategy::AtOnce => longest_us,
+        Strategy::AtOnce => request.nearest_us(report, longest_us),
+        Strategy::Throw => longest_us,
     };
     let earliest = now.plus_us(needs_us);
     let target = request.target.unwrap_or(earliest);

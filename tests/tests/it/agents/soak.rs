@@ -25,6 +25,7 @@ const PROGRAMS: u32 = 20;
 const TASKS: u32 = 1_000;
 const REQUESTERS: usize = 16;
 const WAIT_MAX: Duration = Duration::from_secs(90);
+const DONE_MAX: Duration = Duration::from_secs(600);
 /// Programs and the killer write one journal, whose order is the order of things.
 const PROGRAM: &str = r#"read task seconds; echo "start $0 $task" >> journal; sleep "$seconds"; echo "$task $seconds""#;
 
@@ -80,7 +81,13 @@ fn every_task_is_paid_once_and_no_slow_one_done_twice_while_programs_and_nodes_a
 fn request(wallet: &Wallet, orders: &Mutex<Vec<(EscrowId, TaskOrder)>>, nonce: &Mutex<()>) {
     let next = || orders.lock().unwrap().pop();
     while let Some((escrow, order)) = next() {
-        let done = tasks::work_unpaid(wallet.client(), &order, escrow, &[0], &|_| ()).unwrap();
+        // A long task may lose four agents in a row here. Its requester is told so, and goes on as `task work` does.
+        let done = wait_until("the task is done", DONE_MAX, || {
+            match tasks::work_unpaid(wallet.client(), &order, escrow, &[0], &|_| ()) {
+                Err(error) if format!("{error:?}").contains("4 agents were asked") => Err(format!("{error:?}")),
+                done => Ok(done.unwrap()),
+            }
+        });
         assert_eq!(done[0].1.output_hex, hex::encode(&order.inputs[0]));
         let _nonce = nonce.lock().unwrap();
         wait_until("the task is paid", WAIT_MAX, || match wallet.client().task(&escrow) {
