@@ -65,9 +65,10 @@ fn every_task_is_paid_once_and_no_slow_one_done_twice_while_programs_and_nodes_a
     let orders: Vec<_> = (0..TASKS).map(open).collect();
     let shared = Arc::new((wallet, Mutex::new(orders), Mutex::new(())));
     let requester = |shared: Arc<(_, _, _)>| thread::spawn(move || request(&shared.0, &shared.1, &shared.2));
-    let requesters: Vec<_> = vec![shared; REQUESTERS].into_iter().map(requester).collect();
+    let requesters: Vec<_> = vec![Arc::clone(&shared); REQUESTERS].into_iter().map(requester).collect();
     let mut rounds = 0;
-    while !requesters.iter().all(thread::JoinHandle::is_finished) {
+    // Until the last task is under way: hardly a program lives for the 35 s that the longest take.
+    while !shared.1.lock().unwrap().is_empty() && !requesters.iter().all(thread::JoinHandle::is_finished) {
         hurt(home.path(), &mut mesh, &mut programs, rounds);
         rounds += 1;
     }
