@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
@@ -41,6 +42,8 @@ const LOG_LINES: usize = 25;
 
 /// A running mesh. When it is dropped its processes are killed and its folder is removed; a failed test keeps the folder.
 pub struct TestMesh {
+    /// Alice's next nonce after the last [payment](Self::pay).
+    paid_nonce: AtomicU64,
     fleet: Fleet,
     layout: Layout,
     program: PathBuf,
@@ -70,7 +73,7 @@ impl TestMesh {
         prepare(&mut layout);
         let started_us = monotonic_us();
         let fleet = Fleet::start(&layout, &program).expect("started nodes");
-        let mut mesh = Self { fleet, layout, program, home: Some(home) };
+        let mut mesh = Self { fleet, layout, program, home: Some(home), paid_nonce: AtomicU64::new(0) };
         let (console, stop) = (Console::new(true), StopFlag::default());
         if let Err(error) = ready::wait(&mut mesh.fleet, &mesh.layout, &console, &stop, started_us) {
             panic!("the mesh did not form: {error:#}");
@@ -273,7 +276,14 @@ impl TestMesh {
     #[track_caller]
     pub fn pay(&self, number: u32) {
         let transfer = Transfer { to: self.account("bob"), amount: Uftns(1), memo: String::new() };
-        let paid = self.wallet("alice", number).execute(Operation::Transfer(transfer), PAYMENT_MAX);
+        let wallet = self.wallet("alice", number);
+        // The payment before may be final at another node only, and its nonce would be signed again.
+        let nonce = wait_until(&format!("node {number} has the payment before"), PAYMENT_MAX, || match wallet.row() {
+            Ok(row) if row.next_nonce >= self.paid_nonce.load(Ordering::Relaxed) => Ok(row.next_nonce),
+            behind => Err(format!("{behind:?}")),
+        });
+        self.paid_nonce.store(nonce + 1, Ordering::Relaxed);
+        let paid = wallet.execute(Operation::Transfer(transfer), PAYMENT_MAX);
         assert!(paid.is_ok(), "a payment through node {number}: {paid:?}");
     }
 

@@ -398,7 +398,7 @@ fn a_program_that_was_done_before_the_prepare_is_armed_when_that_comes() {
     let mut host = HostedAgents::within(NodeId(1), Some(ReplayedEnvironment::new(1, replay())));
     host.add(
         START,
-        HostedAgent { agent, class: AgentClass::F, capabilities: Capabilities::ATTACHED.0, cluster: CLUSTER },
+        HostedAgent { agent, class: AgentClass::C, capabilities: Capabilities::ATTACHED.0, cluster: CLUSTER },
     );
     host.on_message(START, &HostMessage::Stage(signed));
     host.on_program(START, id, agent, ProgramState::Done);
