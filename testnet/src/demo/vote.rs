@@ -130,7 +130,7 @@ pub fn close(stage: &Stage<'_>, vote: &OpenVote) -> Result<VoteRun> {
         vote.to_ms
     ));
     console.text(&format!(
-        "Proposal {}: {} with {} of all voting power for it. Lead time for half of the agents: {} ms before, {} ms after.",
+        "Proposal {}: {} with {} of all voting power for it. Lead time of the quicker agents: {} ms before, {} ms after.",
         run.proposal,
         run.status,
         percent(run.yes_uftns, run.total_uftns),
