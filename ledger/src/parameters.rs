@@ -202,12 +202,6 @@ impl FromStr for Parameter {
 serde_as_text!(Parameter);
 
 impl Parameter {
-    /// Whether anything reads it. Of the others the values are kept, and no vote on them is opened: it would change nothing.
-    #[must_use]
-    pub const fn is_in_use(self) -> bool {
-        !matches!(self, Self::BreakerCluster | Self::BreakerSector | Self::BreakerGlobal)
-    }
-
     /// Whether it may have this value.
     #[must_use]
     pub const fn allows(self, value: u64) -> bool {

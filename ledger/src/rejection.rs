@@ -185,8 +185,6 @@ pub enum Rejection {
     Jailed { account: AccountId, until: TimeMs },
     #[error("contributions of {0} are paid by the ledger itself for what it sees; nobody claims them")]
     PaidByLedger(Contribution),
-    #[error("nothing reads parameter {0} yet, so a vote on it would change nothing")]
-    ParameterUnused(Parameter),
     #[error("no validator could dial node {0}; open its port, and it tells the ledger by itself")]
     NodeUnreachable(NodeId),
     #[error("the title holds the control character U+{0:04X}; write it as one line of plain text")]

@@ -51,6 +51,7 @@ pub enum Domain {
     NodeRegistration,
     NetworkFile,
     CouncilAnswer,
+    OperatorOrder,
 }
 
 impl Domain {
@@ -77,6 +78,7 @@ impl Domain {
             Self::NodeRegistration => "mesh30k node registration v1",
             Self::NetworkFile => "mesh30k network file v1",
             Self::CouncilAnswer => "mesh30k council answer v1",
+            Self::OperatorOrder => "mesh30k operator order v1",
         }
     }
 }

@@ -118,8 +118,6 @@ fn proposals_stay_within_hard_bounds() {
     let mut world = World::new();
     let outcome = world.one(&alice(), propose(Parameter::ClusterSize, 1));
     assert!(matches!(rejection(&outcome), Rejection::ParameterBounds { found: 1, min: 2, .. }));
-    let unused = world.one(&alice(), propose(Parameter::BreakerCluster, 7));
-    assert!(matches!(rejection(&unused), Rejection::ParameterUnused(Parameter::BreakerCluster)));
     for _ in 0..3 {
         assert!(world.one(&alice(), propose(Parameter::ClusterSize, 9)).is_executed());
     }

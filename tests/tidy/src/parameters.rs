@@ -5,7 +5,7 @@ use crate::tree::Tree;
 
 const TABLE: &str = "ledger/src/parameters.rs";
 
-/// Parameters of the ledger that no code reads: whoever votes on one is fooled. Those of `Parameter::is_in_use` can't be voted on.
+/// Parameters of the ledger that no code reads: whoever votes on one is fooled.
 pub(crate) fn unread(tree: &Tree) -> Vec<String> {
     let table = tree.files.get(TABLE).map(|text| mask(text)).unwrap_or_default();
     let names = tree.files.get(TABLE).into_iter().flat_map(|text| text.lines()).filter_map(name);

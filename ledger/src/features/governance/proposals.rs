@@ -19,9 +19,6 @@ impl ProposalKind {
                 within("changes", changes.len() as u64, 1, MAX_CHANGES as u64)?;
                 let mut seen = std::collections::BTreeSet::new();
                 for change in changes {
-                    if !change.parameter.is_in_use() {
-                        return Err(Rejection::ParameterUnused(change.parameter));
-                    }
                     let (min, max) = change.parameter.bounds();
                     if !change.parameter.allows(change.value) {
                         let (parameter, found) = (change.parameter, change.value);

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mesh30k_core::order::{Order, SignedOrder};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::Operation;
@@ -67,6 +69,12 @@ impl Wallet {
         let context = ChainContext { chain, genesis: status.genesis };
         let behind_ms = status.clock.since_ms(TimeMs(wall_ms())).min(BEHIND_MS_MAX);
         Ok(Self { client, key, context, account, behind_ms })
+    }
+
+    /// Signs an operator's order, as the body of a request.
+    #[must_use]
+    pub fn order<T: Order>(&self, order: T) -> HexBody {
+        HexBody { hex: hex::encode(encode(&SignedOrder::sign(order, self.now(), &self.context, &self.key))) }
     }
 
     /// So much the clock of this machine is behind that of the node, milliseconds.
