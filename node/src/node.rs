@@ -1,21 +1,19 @@
 //! The composition root: from a configuration to a running node.
 
+mod member;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use libp2p::identity::Keypair;
-use mesh30k_arrival::{
-    self as arrival, ArrivalClock, ArrivalError, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules,
-};
+use mesh30k_arrival::{ArrivalError, ArrivalHandle, Harness};
 use mesh30k_config::datadir::{self, DataDir, DataDirError};
 use mesh30k_config::{Config, ListenError, NodeSettings, bind};
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::storage::{RocksStore, StoreError};
-use mesh30k_core::heartbeat::AgentReport;
 use mesh30k_core::hosted::ReplayError;
-use mesh30k_grid::GridHandle;
 use mesh30k_keys::identity::{IdentityError, NodeIdentity};
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::genesis::Genesis;
@@ -25,22 +23,18 @@ use mesh30k_ledger_service::foundation::{Foundation, FoundationError, Foundation
 use mesh30k_p2p::{AcceptError, Multiaddr};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::{DiskHandle, DiskState, DiskWatch};
-use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
-use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::{end_process, spawn_restarted};
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{ApiParts, ApiState, Buyer, LiveDesk, Member, Starting, compose_live};
-use crate::attached::{Attached, FileError, Seating, TokenError, Tokens};
+use self::member::{MemberParts, start_member};
+use crate::api::{ApiParts, ApiState, Buyer, LiveDesk, Starting, compose_live};
+use crate::attached::{FileError, TokenError};
 use crate::disk::{self, DiskTask};
-use crate::duties::{self, DutyParts};
 use crate::join::{HostProfile, Joined, Registrar};
-use crate::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
+use crate::mesh::MeshService;
 use crate::probe::network_name;
-use crate::sectors::LeftBehind;
-use crate::tasks::{self, RunningParts, TaskParts};
 use crate::{agents, gossip, reachability};
 
 /// Why a node did not start, each with what to do.
@@ -315,150 +309,6 @@ async fn register(
     }
     spawn_restarted("registration", (registrar, stop.clone()), |(registrar, stop)| Box::pin(registrar.keep(stop)));
     node
-}
-
-struct MemberParts<'a> {
-    config: &'a Config,
-    api: std::net::SocketAddr,
-    me: NodeId,
-    identity: Arc<NodeIdentity>,
-    groups: &'a GroupSet<RaftRuntime>,
-    harness: Harness,
-    metrics: Metrics,
-    grid: Option<GridHandle>,
-    stop: &'a CancellationToken,
-}
-
-/// Starts what a registered node adds: arrival, sectors, tasks.
-fn start_member(
-    foundation: &Foundation,
-    data: &DataDir,
-    profile: HostProfile,
-    parts: MemberParts<'_>,
-) -> Result<(MeshService, Member), NodeError> {
-    let MemberParts { config, api, me, identity, groups, harness, metrics, grid, stop } = parts;
-    let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
-    let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
-    let seating = Seating::open(&data.attached(), me, ledger.clone(), registrar)?;
-    let (attached, tokens) = (seating.attached().clone(), Tokens::open(&data.attached(), api)?);
-    let reports = Arc::new(MeasuredReports::new(&attached, roster));
-    let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
-    let service = MeshService::start(MeshParts {
-        me,
-        key: host_key.clone(),
-        control: control.clone(),
-        roster: roster.clone(),
-        groups: groups.clone(),
-        ledger: Arc::new(ledger.clone()),
-        is_left_behind: left_behind(ledger.clone()),
-        reports: Arc::clone(&reports) as Arc<dyn AgentReports>,
-        metrics: metrics.clone(),
-    })?;
-    let mesh = service.handle().clone();
-    let (rules_of, signs) = (ledger.clone(), host_key.clone());
-    let arrival = arrival::start(ArrivalParts {
-        me,
-        context: ledger.context(),
-        key: Arc::new(move || signs.get()),
-        roster: roster.clone(),
-        view: Arc::new(mesh.clone()),
-        link: Box::new(P2pLink::new(control.clone(), roster.clone())),
-        clock: arrival_clock(&mesh),
-        rules: Arc::new(move || rules_of.read(Rules::read)),
-        environment: agents::environment(&config.agents)?,
-        harness,
-        metrics: metrics.clone(),
-    })?;
-    reports.set(arrival.clone());
-    attached.join_events(&arrival);
-    mesh.freezes().set_sink(Arc::new(arrival.clone()));
-    serve_events(foundation, &arrival, stop)?;
-    let duties = duties::start(DutyParts {
-        me,
-        identity: Arc::clone(&identity),
-        ledger: ledger.clone(),
-        sectors: mesh.sectors().clone(),
-        grid: grid.clone().filter(|_| config.carbon.report),
-        metrics: metrics.clone(),
-        stop: stop.clone(),
-    });
-    let tasks = tasks::start(TaskParts {
-        ledger: ledger.clone(),
-        control: control.clone(),
-        mesh: mesh.clone(),
-        identity,
-        host_key,
-        attached: attached.clone(),
-        arrival: arrival.clone(),
-        running: reports.running.clone(),
-        settings: config.tasks.clone(),
-        grid,
-        metrics,
-        shutdown: stop.clone(),
-    })?;
-    Ok((service, Member { mesh, arrival, tasks, attached, seating, tokens, duties }))
-}
-
-fn arrival_clock(mesh: &MeshHandle) -> ArrivalClock {
-    let mesh_clock = mesh.clock().clone();
-    ArrivalClock::new(move |wall_us| {
-        let reading = mesh_clock.reading();
-        arrival::Now { wall_us, mesh: reading.mesh_time(wall_us), corrected_us: reading.corrected_us }
-    })
-}
-
-/// Brings messages of other nodes, and rules of the ledger, to the arrival thread.
-fn serve_events(foundation: &Foundation, arrival: &ArrivalHandle, stop: &CancellationToken) -> Result<(), AcceptError> {
-    let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
-    let inbox = control.accept(lanes::EVENT)?;
-    spawn_restarted(
-        "events",
-        (arrival.clone(), inbox, roster.clone(), stop.clone()),
-        |(arrival, inbox, roster, stop)| Box::pin(arrival::serve(arrival, inbox, roster, stop)),
-    );
-    spawn_restarted("event-rules", (arrival.clone(), ledger.finals(), stop.clone()), |(arrival, finals, stop)| {
-        Box::pin(arrival::follow_rules(arrival, finals, stop))
-    });
-    Ok(())
-}
-
-fn left_behind(ledger: LedgerHandle) -> LeftBehind {
-    Arc::new(move || ledger.is_left_behind())
-}
-
-/// The reports of agents, once the arrival thread runs that measures them.
-struct MeasuredReports {
-    running: RunningParts,
-    arrival: OnceLock<ArrivalHandle>,
-    attached: Attached,
-    roster: SharedRoster,
-}
-
-impl MeasuredReports {
-    fn new(attached: &Attached, roster: &SharedRoster) -> Self {
-        Self {
-            running: RunningParts::default(),
-            arrival: OnceLock::new(),
-            attached: attached.clone(),
-            roster: roster.clone(),
-        }
-    }
-
-    fn set(&self, arrival: ArrivalHandle) {
-        // Set once, right after the thread was started.
-        let _ = self.arrival.set(arrival);
-    }
-}
-
-impl AgentReports for MeasuredReports {
-    fn reports(&self) -> Vec<AgentReport> {
-        let mut reports = self.arrival.get().map(AgentReports::reports).unwrap_or_default();
-        for report in &mut reports {
-            report.impedance.queue_depth = self.running.queue_depth(report.agent);
-        }
-        self.attached.describe(&self.roster.load(), &mut reports);
-        reports
-    }
 }
 
 /// The API, and beside it what its live stream is made of.
