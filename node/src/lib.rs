@@ -9,6 +9,7 @@ pub mod disk;
 pub mod duties;
 mod gossip;
 pub mod join;
+pub mod journal;
 pub mod mesh;
 pub mod node;
 pub mod offences;

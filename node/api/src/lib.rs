@@ -19,6 +19,7 @@ pub mod escrows;
 pub mod events;
 pub mod freezes;
 pub mod harness;
+pub mod journal;
 pub mod listings;
 pub mod live;
 pub mod mesh;

@@ -17,6 +17,7 @@ use super::freeze::FreezeHandle;
 use super::post::Postbox;
 use super::trends::SharedTrends;
 
+use crate::journal::Journal;
 use crate::sectors::{Coordinator, SectorHandle};
 
 /// The mesh as seen from this node. Clones are the same.
@@ -71,6 +72,12 @@ impl MeshHandle {
     #[must_use]
     pub const fn post(&self) -> &Postbox {
         &self.post
+    }
+
+    /// What changed its state, and why.
+    #[must_use]
+    pub fn journal(&self) -> &Journal {
+        self.post.journal()
     }
 
     /// The sectors as this node knows them.

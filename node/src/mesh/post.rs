@@ -18,6 +18,7 @@ use mesh30k_runtime::telemetry::Metrics;
 use tokio::sync::mpsc;
 
 use super::clock::MeshClock;
+use crate::journal::Journal;
 use crate::sectors::{ControlAnswer, ControlMessage, ControlNotice, ControlRequest, SectorGossip};
 
 /// Notices of this node to itself that wait, at most.
@@ -81,6 +82,7 @@ struct Inner {
     clock: MeshClock,
     sealer: Mutex<Sealer>,
     local: mpsc::Sender<(NodeId, ControlNotice)>,
+    journal: Journal,
     metrics: Metrics,
 }
 
@@ -115,6 +117,7 @@ impl Postbox {
             clock: MeshClock::default(),
             sealer: Mutex::new(sealer),
             local,
+            journal: Journal::new(parts.metrics.clone()),
             metrics: parts.metrics,
         };
         (Self(Arc::new(inner)), inbox)
@@ -156,6 +159,11 @@ impl Postbox {
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
+    }
+
+    #[must_use]
+    pub fn journal(&self) -> &Journal {
+        &self.0.journal
     }
 
     /// The host's key, which signs batches and gossip.

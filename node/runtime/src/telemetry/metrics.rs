@@ -7,6 +7,7 @@ use prometheus::{
 
 use super::conduct::ConductMetrics;
 use super::duties::DutyMetrics;
+use super::health::HealthMetrics;
 use crate::{output, supervise};
 
 /// Content type of the text.
@@ -82,6 +83,7 @@ pub struct Metrics {
     pub sync_chunks_served: IntCounter,
     /// What this node does for the ledger by itself.
     pub duties: DutyMetrics,
+    pub health: HealthMetrics,
     /// Connected peers.
     pub peers: IntGauge,
     /// Agents hosted here.
@@ -134,14 +136,11 @@ impl Metrics {
                 "mesh30k_evidence_unsettled",
                 "Of the evidence kept here, what the ledger has not punished.",
             )?,
-            evidence_submitted: counter(
-                r,
-                "mesh30k_evidence_submitted_total",
-                "Evidence this node brought before the ledger.",
-            )?,
+            evidence_submitted: counter(r, "mesh30k_evidence_submitted_total", "Evidence sent to the ledger.")?,
             conduct: ConductMetrics::new(r)?,
             sync_chunks_served: counter(r, "mesh30k_sync_chunks_served_total", "Chunks of snapshots given to others.")?,
             duties: DutyMetrics::new(r)?,
+            health: HealthMetrics::new(r)?,
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
             agents: gauge(r, "mesh30k_agents_hosted", "Agents hosted by this node.")?,
             cascades: counter(r, "mesh30k_arrival_cascades_total", "Events this node orchestrated.")?,
