@@ -49,6 +49,12 @@ enum Command {
     Doctor(cmd::doctor::Doctor),
     /// Replace this program with the newest release, if that is signed.
     Update(cmd::update::Update),
+    /// Print the script by which a shell completes commands.
+    Completions(cmd::describe::Completions),
+    /// Write a man page for each command.
+    Manual(cmd::describe::Manual),
+    /// Print the description of a node's HTTP API, as OpenAPI 3.1.
+    Openapi(cmd::describe::Openapi),
     /// Make, run or configure one node.
     #[command(subcommand)]
     Node(cmd::node::Node),
@@ -125,6 +131,9 @@ fn main() -> std::process::ExitCode {
         Command::Join(command) => command.run(&session),
         Command::Doctor(command) => command.run(&session),
         Command::Update(command) => command.run(&session),
+        Command::Completions(command) => command.run(),
+        Command::Manual(command) => command.run(),
+        Command::Openapi(command) => command.run(),
         Command::Node(command) => command.run(&session),
         Command::Key(command) => command.run(&session),
         Command::Testnet(command) => command.run(&session),

@@ -84,7 +84,7 @@ impl FromStr for Checkpoint {
     }
 }
 
-serde_as_text!(Checkpoint);
+serde_as_text!(Checkpoint, "pattern": "^[0-9]+:[0-9a-f]{64}:[0-9]+:[0-9a-f]{64}$");
 
 #[cfg(test)]
 mod tests {

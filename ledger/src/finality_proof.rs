@@ -1,6 +1,7 @@
 //! The light client's first half: that a block is final and led to this state, for whoever holds nothing but the genesis.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::authority::{Authority, AuthorityError};
@@ -10,7 +11,7 @@ use crate::handover::Handover;
 use crate::types::BlockId;
 
 /// A block's header, what came of it, and why to believe both.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct FinalityProof {
     /// The block's header.
     pub header: Header,

@@ -1,6 +1,7 @@
 //! The first state: a file people can read, named by the hash of its canonical bytes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ use crate::types::{
 };
 
 /// What a chain begins with.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Genesis {
     pub chain: ChainId,
     /// Block time of the beginning.
@@ -53,14 +54,14 @@ pub struct Genesis {
 }
 
 /// An office of the beginning; its term begins with the chain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct GenesisOffice {
     pub office: Office,
     pub account: AccountId,
 }
 
 /// A node of the beginning.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct GenesisNode {
     pub account: AccountId,
     /// What it would say about itself when registering.
@@ -72,7 +73,7 @@ pub struct GenesisNode {
 }
 
 /// An account of the beginning.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct GenesisAccount {
     /// Who signs for it; its identifier follows.
     pub policy: KeyPolicy,
@@ -84,7 +85,9 @@ pub struct GenesisAccount {
 }
 
 /// What the pools start with; counts as minted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct GenesisPools {
     /// Pays green discounts.
     pub carbon_pool: Uftns,

@@ -1,6 +1,7 @@
 //! Hand-overs: how the right to certify passes from one set of validators to the next, provable with nothing but the genesis.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
@@ -13,7 +14,7 @@ use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs}
 pub const MAX_HANDOVER_BYTES: usize = 64 * 1_024;
 
 /// One way in which the right to certify passes on.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Handover {
     /// By an order of the operators, after a halt or the loss of too many validators.
@@ -23,7 +24,7 @@ pub enum Handover {
 }
 
 /// The last block of an epoch: it names the next validators, and those before them certified it.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct VotedHandover {
     /// Its header, with the hash of the set.
     pub header: Header,
@@ -33,7 +34,7 @@ pub struct VotedHandover {
 }
 
 /// What an order of the operators comes to: all of it that a reader of proofs needs, and what the operators sign.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RestartTerms {
     /// The chain that stood still.
     pub context: ChainContext,
@@ -56,7 +57,7 @@ pub struct RestartTerms {
 }
 
 /// A block, and the hash of what it led to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct BlockResult {
     pub height: Height,
     pub block: BlockId,
@@ -65,7 +66,7 @@ pub struct BlockResult {
 }
 
 /// The terms with the operators' signatures, in strictly ascending order of key.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedRestartTerms {
     /// What was ordered.
     pub terms: RestartTerms,

@@ -1,6 +1,7 @@
 //! Who may sign for an account.
 
 use borsh::{BorshDeserialize, BorshSerialize, io};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smallvec::{SmallVec, smallvec};
 
@@ -15,12 +16,13 @@ pub const MAX_KEYS: usize = 16;
 pub type Keys = SmallVec<[PublicKey; 1]>;
 
 /// `threshold` of these keys sign together.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct KeyPolicy {
     /// How many must sign, at least 1.
     pub threshold: u8,
     /// Strictly ascending, at most [`MAX_KEYS`].
     #[borsh(serialize_with = "write_keys", deserialize_with = "read_keys")]
+    #[schemars(with = "Vec<PublicKey>")]
     pub keys: Keys,
 }
 

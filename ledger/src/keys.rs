@@ -53,7 +53,7 @@ impl fmt::Debug for SecretKey {
 }
 
 macro_rules! hex_text {
-    ($name:ident) => {
+    ($name:ident, $digits:literal) => {
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str(&hex::encode(self.0))
@@ -71,7 +71,7 @@ macro_rules! hex_text {
                 parse_hex(text).map(Self)
             }
         }
-        serde_as_text!($name);
+        serde_as_text!($name, "pattern": concat!("^[0-9a-f]{", $digits, "}$"));
     };
 }
 
@@ -83,8 +83,8 @@ impl PublicKey {
     }
 }
 
-hex_text!(PublicKey);
-hex_text!(Signature);
+hex_text!(PublicKey, 64);
+hex_text!(Signature, 128);
 
 /// Whether the signature holds under ZIP-215 rules.
 #[must_use]

@@ -1,12 +1,13 @@
 //! A Merkle tree over a list (RFC 9162 shape): for the transactions and outcomes of a block.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::types::Hash;
 
 /// The way from one leaf of a list to its root.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ListProof {
     /// The leaf's position.
     pub index: u64,

@@ -2,6 +2,7 @@
 //! the table.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::accounts::rotate_key::KeysRotated;
@@ -19,7 +20,7 @@ macro_rules! operations {
         pub use $feature::$file::*;)*
 
         /// What a transaction asks for; each kind is documented where it is defined.
-        #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+        #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
         #[serde(rename_all = "snake_case")]
         #[allow(missing_docs, reason = "each type says what it is")]
         pub enum Operation {
@@ -29,6 +30,7 @@ macro_rules! operations {
         /// What a transaction did, as a sentence too; each kind is documented where it is defined.
         #[derive(
             Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+            JsonSchema,
         )]
         #[serde(rename_all = "snake_case")]
         #[allow(missing_docs, reason = "each type says what it is")]

@@ -1,6 +1,7 @@
 //! Operators: the keys that freeze and thaw.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use std::collections::BTreeSet;
@@ -10,7 +11,7 @@ use crate::signing::KeyedSignature;
 use crate::types::Hash;
 
 /// `threshold` of these keys order freezes and thaws together.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Operators {
     /// How many must sign, at least 1.
     pub threshold: u8,

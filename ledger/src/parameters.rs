@@ -1,6 +1,7 @@
 //! Parameters: typed, bounded, changed only by vote.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -199,7 +200,7 @@ impl FromStr for Parameter {
     }
 }
 
-serde_as_text!(Parameter);
+serde_as_text!(Parameter, "enum": Self::ALL);
 
 impl Parameter {
     /// Whether it may have this value.
@@ -212,7 +213,16 @@ impl Parameter {
 
 /// The values in force: those that were ever set, defaults for the rest.
 #[derive(
-    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, serde::Serialize, serde::Deserialize,
+    Debug,
+    Clone,
+    Default,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    serde::Serialize,
+    serde::Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
 pub struct Parameters(pub BTreeMap<Parameter, u64>);

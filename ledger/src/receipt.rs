@@ -1,6 +1,7 @@
 //! Receipts: a transaction, what became of it, and everything needed to check both offline.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::block::Block;
@@ -14,7 +15,7 @@ use crate::transaction::SignedTransaction;
 use crate::types::TxId;
 
 /// Proof of what happened to one transaction.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Receipt {
     /// What was asked for.
     pub transaction: SignedTransaction,

@@ -1,6 +1,7 @@
 //! Why a transaction is not carried out. Order of the variants is order of precedence: the first that applies is told.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::emission::Contribution;
@@ -14,7 +15,9 @@ use crate::types::{
 };
 
 /// One reason, with the field, the value and the limit.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
 pub enum Rejection {

@@ -1,6 +1,7 @@
 //! What is signed: a hash under a domain of its own that names chain and genesis.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
@@ -21,6 +22,7 @@ use crate::types::{ChainId, Hash};
     BorshDeserialize,
     Serialize,
     Deserialize,
+    JsonSchema,
 )]
 pub struct ChainContext {
     pub chain: ChainId,
@@ -90,7 +92,7 @@ pub fn signing_hash(domain: Domain, context: &ChainContext, canonical: &[u8]) ->
 }
 
 /// A signature with the key it is to be checked by.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct KeyedSignature {
     pub key: PublicKey,
     /// Over [`Transaction::signing_hash`](crate::transaction::Transaction::signing_hash).

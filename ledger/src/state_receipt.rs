@@ -1,6 +1,7 @@
 //! The light client's second half: what a key holds in a certified state, or that it holds nothing, checked offline.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::finality_proof::{FinalityProof, FinalityProofError};
@@ -16,13 +17,15 @@ use crate::types::AccountId;
 pub const MAX_KEY_BYTES: usize = 512;
 
 /// Proof of the value of one key after one block, or of its absence.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct StateReceipt {
     /// The key: an account's, or any other of the committed state.
     #[serde(with = "crate::types::hex_bytes")]
+    #[schemars(with = "String")]
     pub key: Vec<u8>,
     /// What it holds; nothing when it is absent.
     #[serde(with = "value_hex")]
+    #[schemars(with = "Option<String>")]
     pub value: Option<Vec<u8>>,
     /// From the key to the state root of the commitment.
     pub state_proof: StateProof,

@@ -2,6 +2,7 @@
 
 use blake3::hazmat::hash_derive_key_context;
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{CodecError, decode, encode, encode_into};
@@ -36,7 +37,7 @@ pub struct Digests {
 }
 
 /// What an account asks for.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Transaction {
     /// The chain it is meant for.
     pub chain: ChainId,
@@ -57,7 +58,7 @@ pub struct Transaction {
 }
 
 /// A transaction with its signatures.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedTransaction {
     /// What is asked for.
     pub tx: Transaction,

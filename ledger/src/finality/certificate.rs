@@ -1,6 +1,7 @@
 //! Certificates: votes of two thirds that are equal in every field.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Lock, Phase, SignedVote, ValidatorSet, Vote};
@@ -9,7 +10,7 @@ use crate::signing::ChainContext;
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round};
 
 /// A validator's signature under the vote the certificate states.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct NodeSignature {
     pub node: NodeId,
     /// Over [`Certificate::vote_of`] that node.
@@ -17,7 +18,7 @@ pub struct NodeSignature {
 }
 
 /// Proof that a block is final.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Certificate {
     /// First in level 1.
     pub phase: Phase,

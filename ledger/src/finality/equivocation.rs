@@ -1,6 +1,7 @@
 //! Two statements of which a validator may sign one only.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Header, Phase, SignedHeader, SignedVote, Vote};
@@ -52,7 +53,7 @@ impl SigningPlace {
 }
 
 /// Two different statements of one validator for one place, or what somebody takes for such.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Equivocation {
     /// Two votes at one height.

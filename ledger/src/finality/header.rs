@@ -1,6 +1,7 @@
 //! Headers: what validators vote on.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
@@ -9,7 +10,7 @@ use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 
 /// What validators vote on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Header {
     pub chain: ChainId,
     /// The validator set that certifies it.
@@ -50,7 +51,7 @@ impl Header {
 }
 
 /// A header with its proposer's signature: what a block carries without its body.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedHeader {
     /// What is signed.
     pub header: Header,

@@ -1,6 +1,7 @@
 //! Validator sets.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
@@ -8,7 +9,7 @@ use crate::keys::PublicKey;
 use crate::types::{AccountId, Hash, NodeId};
 
 /// One seat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Validator {
     /// The node that holds it.
     pub node: NodeId,
@@ -19,7 +20,9 @@ pub struct Validator {
 }
 
 /// The validators of an epoch in ascending order of node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(transparent)]
 pub struct ValidatorSet(pub Vec<Validator>);
 

@@ -1,6 +1,7 @@
 //! Votes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
@@ -22,6 +23,7 @@ use crate::types::{BlockId, Epoch, Hash, Height, NodeId, Round};
     BorshDeserialize,
     Serialize,
     Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
@@ -45,6 +47,7 @@ pub enum Phase {
     BorshDeserialize,
     Serialize,
     Deserialize,
+    JsonSchema,
 )]
 pub struct Lock {
     /// Its round.
@@ -67,7 +70,9 @@ pub struct Lock {
     BorshDeserialize,
     Serialize,
     Deserialize,
+    JsonSchema,
 )]
+#[schemars(rename = "FinalityVote")]
 pub struct Vote {
     /// First or second.
     pub phase: Phase,
@@ -105,7 +110,7 @@ impl Vote {
 }
 
 /// A vote with its signature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedVote {
     /// What is said.
     pub vote: Vote,

@@ -1,5 +1,6 @@
 //! What the ledger itself pays an account: what it had, and what is coming.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, State, account, earnings, jail, period, sitting, tip};
@@ -9,7 +10,7 @@ use crate::state::read;
 use crate::types::{AccountId, PERIOD_MS, TimeMs, Uftns, period_of};
 
 /// What an account is paid for what nobody has to attest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnPay {
     /// What it was paid so far; nothing when it never was.
     pub paid: Option<EarningsRecord>,
@@ -22,7 +23,7 @@ pub struct OwnPay {
 }
 
 /// What a seat brings with the first block of the next period.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SeatPay {
     /// From when on it was not paid yet.
     pub since: TimeMs,
@@ -31,7 +32,7 @@ pub struct SeatPay {
 }
 
 /// What work of one period brings with whatever touches the account after it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WorkPay {
     /// Which period: block time / [`PERIOD_MS`].
     pub period: u64,

@@ -1,6 +1,7 @@
 //! Running totals and counters, kept so that conservation can be checked after every block.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::records::Quarter;
@@ -24,7 +25,9 @@ pub struct Globals {
 }
 
 /// Money by where it is. Balances + stakes + escrows + deposits + dividends + pools = minted - burned.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct Totals {
     /// Ever created.
     pub minted: Uftns,

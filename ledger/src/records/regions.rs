@@ -1,13 +1,16 @@
 //! Tables by region.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::Region;
 
 /// Carbon intensities, the access list and the vulnerable list, from genesis with their sources.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct Regions {
     /// Milligrams of CO2e a kilowatt-hour.
     pub intensities_mg_per_kwh: BTreeMap<Region, u64>,
@@ -24,7 +27,7 @@ pub struct Regions {
 }
 
 /// Where a table comes from.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TableSource {
     pub table: String,
     /// Whose data.

@@ -16,13 +16,14 @@ pub use rebuild::rebuild_pages;
 pub use update::update;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
 use crate::types::Hash;
 
 /// The root of one domain's tree.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRoot {
     /// First byte of its keys.
     pub domain: u8,

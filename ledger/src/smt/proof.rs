@@ -1,6 +1,7 @@
 //! Proofs that a key has a value, or has none.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::bucket::{Leaf, split, subtree};
@@ -12,7 +13,7 @@ use crate::state::{StateError, StateRead, keyspace, read_or_corrupt};
 use crate::types::Hash;
 
 /// The way from a state root to a key's leaf, or to where it would be.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct StateProof {
     /// The roots the state root is made of.
     pub domains: Vec<DomainRoot>,

@@ -97,4 +97,4 @@ impl FromStr for AccountId {
     }
 }
 
-serde_as_text!(AccountId);
+serde_as_text!(AccountId, "pattern": "^ftns1[02-9ac-hj-np-z]{38}$");

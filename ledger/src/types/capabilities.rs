@@ -1,6 +1,7 @@
 //! What agents can do.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A set of abilities, one a bit.
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
     BorshDeserialize,
     Serialize,
     Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
 pub struct Capabilities(pub u64);

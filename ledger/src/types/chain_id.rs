@@ -86,4 +86,4 @@ impl BorshDeserialize for ChainId {
     }
 }
 
-serde_as_text!(ChainId);
+serde_as_text!(ChainId, "pattern": "^[a-z0-9-]{1,32}$");

@@ -57,4 +57,4 @@ impl FromStr for AgentClass {
     }
 }
 
-serde_as_text!(AgentClass);
+serde_as_text!(AgentClass, "enum": Self::ALL);

@@ -102,7 +102,7 @@ impl FromStr for Hash {
     }
 }
 
-serde_as_text!(Hash);
+serde_as_text!(Hash, "pattern": "^[0-9a-f]{64}$");
 
 /// Reads exactly `N` bytes of hexadecimal.
 pub(crate) fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], HexError> {

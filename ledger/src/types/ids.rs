@@ -1,6 +1,7 @@
 //! Sequence numbers.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -24,7 +25,7 @@ macro_rules! number {
         $(#[$doc])*
         #[derive(
             Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash,
-            BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+            BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
         )]
         #[serde(transparent)]
         pub struct $name(pub $inner);
@@ -109,4 +110,4 @@ impl FromStr for ClusterId {
     }
 }
 
-serde_as_text!(ClusterId);
+serde_as_text!(ClusterId, "pattern": "^[0-9]+-[0-9]+$");

@@ -37,9 +37,18 @@ pub type BlockId = Hash;
 /// An escrow is named by the transaction that opened it, so that its opener knows the name beforehand.
 pub type EscrowId = Hash;
 
-/// Serialises through `Display` and `FromStr`: the same text in JSON, on the command line and in logs.
+/// Serialises through `Display` and `FromStr`: the same text in JSON, on the command line and in logs. What follows the name
+/// says in JSON Schema which texts there are.
 macro_rules! serde_as_text {
-    ($name:ty) => {
+    ($name:ty, $keyword:literal: $texts:expr) => {
+        impl schemars::JsonSchema for $name {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({ "type": "string", $keyword: $texts })
+            }
+        }
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.collect_str(self)

@@ -82,7 +82,7 @@ impl BorshDeserialize for Region {
     }
 }
 
-serde_as_text!(Region);
+serde_as_text!(Region, "pattern": "^[A-Z]{2}$");
 
 #[cfg(test)]
 mod tests {

@@ -65,4 +65,4 @@ impl FromStr for Scope {
     }
 }
 
-serde_as_text!(Scope);
+serde_as_text!(Scope, "pattern": "^(global|sector:[0-9]+|cluster:[0-9]+-[0-9]+|agent:[0-9]+)$");

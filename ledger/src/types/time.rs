@@ -1,6 +1,7 @@
 //! Instants and lengths of time: machines count milliseconds, people are told dates and hours.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -24,6 +25,7 @@ const DAY_MS: u64 = 86_400_000;
     BorshDeserialize,
     Serialize,
     Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
 pub struct TimeMs(pub u64);

@@ -8,12 +8,13 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query::OwnPay;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TimeMs, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::contributions::ContributionRow;
 
 /// `GET /v1/accounts/{id}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AccountRow {
     pub account: AccountId,
     /// Spendable balance.
@@ -28,7 +29,7 @@ pub struct AccountRow {
 }
 
 /// `GET /v1/accounts/{id}/keys`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeysAnswer {
     pub account: AccountId,
     /// Who signs for it; not known before it first signed.
@@ -40,7 +41,7 @@ pub struct KeysAnswer {
 }
 
 /// `GET /v1/accounts/{id}/standing`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StandingAnswer {
     pub account: AccountId,
     /// Block time of the last final block.
@@ -66,7 +67,7 @@ pub struct StandingAnswer {
 }
 
 /// A term in an office.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OwnOfficeRow {
     pub office: Office,
     /// From when to when.
@@ -74,7 +75,7 @@ pub struct OwnOfficeRow {
 }
 
 /// Content that somebody owns a share of.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OwnContentRow {
     pub content: Hash,
     /// The owner's share, parts per million.

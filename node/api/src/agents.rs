@@ -3,11 +3,13 @@
 use mesh30k_core::attached::{AgentName, Skill};
 use mesh30k_core::registry::EnergySource;
 use mesh30k_ledger::types::{AgentId, TimeMs, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/agents`: what an owner declares of an agent.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "AgentDeclaration")]
 pub struct Declaration {
     pub name: AgentName,
     pub skill: Skill,
@@ -21,7 +23,7 @@ pub struct Declaration {
 }
 
 /// Answer to `POST /v1/agents`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachAnswer {
     pub agent: AgentId,
     /// Opens this agent's work and nothing else; said this once.
@@ -29,7 +31,7 @@ pub struct AttachAnswer {
 }
 
 /// `GET /v1/agents/{name}`, and one row of `GET /v1/agents`. Its figures begin with its attachment or the node's start.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachedRow {
     pub name: AgentName,
     pub agent: AgentId,
@@ -49,21 +51,21 @@ pub struct AttachedRow {
 }
 
 /// One row of `GET /v1/agents/{name}/logs`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LogRow {
     pub at: TimeMs,
     pub text: String,
 }
 
 /// `POST /v1/agents/{name}/trial`: work that nobody pays.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrialRequest {
     pub input: String,
 }
 
 /// What came of a trial.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TrialAnswer {
     pub output: String,
     pub wall_us: u64,

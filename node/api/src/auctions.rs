@@ -3,10 +3,11 @@
 use mesh30k_ledger::features::auction::{AuctionRecord, OpenedBid};
 use mesh30k_ledger::features::escrow::Escrow;
 use mesh30k_ledger::types::{AccountId, Hash, TimeMs, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One row of `GET /v1/auctions?from=`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuctionRow {
     pub auction: Hash,
     /// What is asked for.
@@ -14,7 +15,7 @@ pub struct AuctionRow {
 }
 
 /// `GET /v1/auctions/{id}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuctionAnswer {
     pub auction: Hash,
     /// What is asked for.
@@ -28,7 +29,7 @@ pub struct AuctionAnswer {
 }
 
 /// One bid.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BidRow {
     pub bidder: AccountId,
     /// Its reputation now.

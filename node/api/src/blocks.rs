@@ -1,10 +1,11 @@
 //! `/v1/blocks`: final blocks with their certificates.
 
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/blocks/{height}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BlockRow {
     /// Its position.
     pub height: Height,

@@ -9,10 +9,11 @@ use mesh30k_ledger::genesis::GenesisPools;
 use mesh30k_ledger::operation::HardwareRecord;
 use mesh30k_ledger::records::Totals;
 use mesh30k_ledger::types::{AccountId, EscrowId, Height, NodeId, Region, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/carbon/report`: the sums of a stretch of final blocks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CarbonPage {
     /// First block of the stretch.
     pub from: Height,
@@ -35,7 +36,7 @@ pub struct CarbonPage {
 }
 
 /// `GET /v1/carbon/intensity`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct IntensityAnswer {
     /// Block time it holds at.
     pub time: TimeMs,
@@ -50,7 +51,7 @@ pub struct IntensityAnswer {
 }
 
 /// What a node's own source says.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnIntensity {
     /// File or address.
     pub source: String,
@@ -69,7 +70,7 @@ pub struct OwnIntensity {
 }
 
 /// `GET /v1/carbon/credits`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreditsAnswer {
     /// All credits.
     pub totals: CreditTotals,
@@ -82,7 +83,7 @@ pub struct CreditsAnswer {
 }
 
 /// Credits of one account.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreditRow {
     pub account: AccountId,
     /// Free to move, micrograms of CO2e.
@@ -92,7 +93,7 @@ pub struct CreditRow {
 }
 
 /// What oracles say of a region's grid.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MedianRow {
     pub region: Region,
     /// Last median, milligrams of CO2e a kilowatt-hour.
@@ -106,7 +107,7 @@ pub struct MedianRow {
 }
 
 /// `GET /v1/carbon/workers/{node}`: a node's machine, and what its owner owes in retired credits.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct WorkerAnswer {
     pub node: NodeId,
     /// Who owns it and owes.
@@ -132,7 +133,7 @@ pub struct WorkerAnswer {
 }
 
 /// One kind in one region of `GET /v1/carbon/emergencies`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EmergencyRow {
     pub region: Region,
     /// Such as `flood`.
@@ -152,7 +153,7 @@ pub struct EmergencyRow {
 }
 
 /// One oracle's or guardian's word that waits for others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SignalRow {
     pub account: AccountId,
     /// Until when it should last; nothing to lift it.
@@ -162,7 +163,7 @@ pub struct SignalRow {
 }
 
 /// What an emergency took for one task.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrawRow {
     /// The task's escrow.
     pub escrow: EscrowId,
@@ -171,7 +172,7 @@ pub struct DrawRow {
 }
 
 /// `GET /v1/carbon/declarations/{account}`: what counts of what an account said of itself, and what waits for attestations.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DeclarationsAnswer {
     pub account: AccountId,
     /// Where it is, as far as that is attested.
@@ -189,7 +190,7 @@ pub struct DeclarationsAnswer {
 }
 
 /// `GET /v1/carbon/savings`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SavingsAnswer {
     /// Words of reviewers it takes.
     pub needed: u64,

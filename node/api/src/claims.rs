@@ -2,10 +2,11 @@
 
 use mesh30k_ledger::features::escrow::ClaimRecord;
 use mesh30k_ledger::types::{EscrowId, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/claims`: those that are still to be decided.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimsAnswer {
     /// Block time of the last final block.
     pub time: TimeMs,
@@ -16,7 +17,7 @@ pub struct ClaimsAnswer {
 }
 
 /// A claim.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRow {
     /// On which escrow.
     pub escrow: EscrowId,

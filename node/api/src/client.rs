@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use ureq::config::ConfigBuilder;
 use ureq::typestate::AgentScope;
 
-use crate::problem::Problem;
+use crate::problem::{Problem, UNAUTHORIZED};
 use crate::tokens::{OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
 
 /// Longest wait for an answer that the caller did not bound itself.
@@ -104,7 +104,7 @@ impl ApiClient {
                 format!("{path} can't be read ({error}); do this on the node's machine, as the user it runs as")
             }
         };
-        let (kind, title) = ("unauthorized".to_owned(), "Not without a token".to_owned());
+        let (kind, title) = (UNAUTHORIZED.to_owned(), "Not without a token".to_owned());
         Err(ClientError::Refused(Problem { kind, title, status: 401, detail }))
     }
 

@@ -2,10 +2,11 @@
 
 use mesh30k_ledger::features::emission::{Contribution, ContributionRecord};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/contributions?account=`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ContributionsAnswer {
     /// Block time of the last final block.
     pub time: TimeMs,
@@ -20,7 +21,7 @@ pub struct ContributionsAnswer {
 }
 
 /// What one kind of contribution has for the running day.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EmissionRow {
     pub kind: Contribution,
     /// What may be paid in all.
@@ -30,7 +31,7 @@ pub struct EmissionRow {
 }
 
 /// One contribution; also `GET /v1/contributions/{evidence}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ContributionRow {
     /// The hash it was claimed with.
     pub evidence: Hash,

@@ -4,10 +4,11 @@ use mesh30k_core::council::{Council, MemberState, Motion, Transcript};
 use mesh30k_core::event::{Event, EventId};
 use mesh30k_core::time::MeshTimeUs;
 use mesh30k_ledger::types::{AgentId, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/councils/plan`, and `POST /v1/councils/own`, which seats only the node's own agents and takes a token for a key.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CouncilRequest {
     pub question: String,
@@ -22,7 +23,7 @@ pub struct CouncilRequest {
 }
 
 /// Answer to `POST /v1/councils/plan`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CouncilPlan {
     /// The node that planned, and is to convene.
     pub convener: NodeId,
@@ -47,7 +48,7 @@ impl CouncilPlan {
 }
 
 /// `GET /v1/councils/{id}`, and the answer to convening a council or verifying its transcript.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CouncilReport {
     pub council: EventId,
     pub question: String,
@@ -64,14 +65,14 @@ pub struct CouncilReport {
 }
 
 /// An answer, and who gave it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AnswerGroup {
     pub answer: String,
     pub agents: Vec<AgentId>,
 }
 
 /// One who was asked. Its name and its times come with its answer.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberRow {
     pub agent: AgentId,
     pub host: NodeId,

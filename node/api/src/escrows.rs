@@ -5,12 +5,13 @@ use mesh30k_ledger::features::market::OrderRecord;
 use mesh30k_ledger::features::purpose::PurposeRecord;
 use mesh30k_ledger::features::quota::QuotaDraw;
 use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, NodeId, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::claims::ClaimRow;
 
 /// `GET /v1/escrows/{id}`: an escrow with what hangs on it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowAnswer {
     pub id: EscrowId,
     /// Where its money is.
@@ -30,7 +31,7 @@ pub struct EscrowAnswer {
 }
 
 /// Who alone is paid from an escrow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PayeeRow {
     /// Whose work it is.
     pub account: AccountId,

@@ -2,10 +2,11 @@
 
 use mesh30k_core::event::{Advice, Agreement, ConflictReport, EventId};
 use mesh30k_ledger::types::{AgentClass, AgentId, SectorId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/events/plan`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlanRequest {
     /// `hold`, `throw` or `at_once`.
@@ -40,7 +41,7 @@ pub struct PlanRequest {
 }
 
 /// Answer to `POST /v1/events/plan`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlanAnswer {
     /// The node's present mesh time in microseconds.
     pub now_us: i64,
@@ -64,21 +65,21 @@ pub struct PlanAnswer {
 }
 
 /// A lead, and the share that would arrive with it.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CurvePoint {
     pub lead_ms: u32,
     pub hit_ppm: u32,
 }
 
 /// Answer to `POST /v1/events`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventAccepted {
     /// Its id, as its origin made it.
     pub id: EventId,
 }
 
 /// `GET /v1/events/{id}`, and a row of `GET /v1/events`: what the mesh itself knows; the truth of a test network is in [`crate::harness`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventReport {
     pub event: EventId,
     /// `planned`, `running`, `complete`, `cancelled`.
@@ -131,7 +132,7 @@ pub struct EventReport {
 }
 
 /// How many released between two distances from T, in microseconds after it; negative ones are before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseErrorRow {
     /// None for the earliest of all.
     pub from_us: Option<i64>,
@@ -141,7 +142,7 @@ pub struct ReleaseErrorRow {
 }
 
 /// One class of an event's report; `enrolled = ready + conflict + transit`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventClassRow {
     /// Which class.
     pub class: AgentClass,
@@ -158,7 +159,7 @@ pub struct EventClassRow {
 }
 
 /// `GET /v1/events/{id}/gather`: the event judged over everybody enrolled at dispatch.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GatherAnswer {
     /// `SUCCESS` or `PARTIAL`.
     pub outcome: String,

@@ -1,10 +1,11 @@
 //! `/v1/freezes`: what stands still.
 
 use mesh30k_ledger::types::{Scope, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One row of `GET /v1/freezes`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FreezeRow {
     /// What stands still.
     pub scope: Scope,

@@ -1,10 +1,11 @@
 //! `/v1/harness`: the truth by the machine's clock; only on local test networks.
 
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One row of `GET /v1/harness/releases?event=`: the truth, by the machine's clock; only on local test networks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseRow {
     /// Whose slot: the agent's own, or the one this host's agent stood by for.
     pub agent: AgentId,
@@ -18,7 +19,7 @@ pub struct ReleaseRow {
 }
 
 /// `GET /v1/harness/pauses`: the last freeze or thaw seen by this host.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PauseRow {
     /// Id of the freeze transaction.
     pub order: Hash,

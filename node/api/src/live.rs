@@ -10,14 +10,25 @@
 //! Around an instant T that the node knows of it says nothing for 2.5 s: whoever watches must not disturb those who act.
 
 use mesh30k_ledger::types::{AgentClass, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::AccountRow;
+use crate::events::EventReport;
 use crate::proposals::ProposalRow;
 use crate::status::Status;
 
+/// One server-sent event: its name, and the JSON of its data.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "event", content = "data", rename_all = "snake_case")]
+pub enum LiveMessage {
+    State(Box<LiveState>),
+    Mesh(LiveMesh),
+    Events(Vec<EventReport>),
+}
+
 /// Event `state`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LiveState {
     /// Mesh time when this was composed, microseconds since the Unix epoch.
     pub now_us: i64,
@@ -36,7 +47,7 @@ pub struct LiveState {
 }
 
 /// Event `mesh`. Every list is in the order of the [layout](crate::mesh::MeshLayout).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LiveMesh {
     /// Version of that layout; another one means: ask `GET /v1/mesh/layout` again.
     pub layout: String,
@@ -53,7 +64,7 @@ pub struct LiveMesh {
 }
 
 /// How much a node knows of a sector.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
     /// Each agent.
@@ -64,7 +75,7 @@ pub enum Source {
 }
 
 /// How long it takes to reach the agents of a class and have something worked off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClassDelayRow {
     pub class: AgentClass,
     pub agents: u64,

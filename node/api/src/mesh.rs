@@ -3,12 +3,13 @@
 use mesh30k_core::attached::{AgentName, Skill};
 use mesh30k_core::registry::{EnergySource, Extreme};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::freezes::FreezeRow;
 
 /// `GET /v1/mesh/tree`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MeshTree {
     /// Sectors in order of their id.
     pub sectors: Vec<SectorRow>,
@@ -18,7 +19,7 @@ pub struct MeshTree {
 }
 
 /// One sector of the tree.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SectorRow {
     pub sector: SectorId,
     /// Voters of its Raft group.
@@ -35,7 +36,7 @@ pub struct SectorRow {
 }
 
 /// One cluster of the tree.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterRow {
     pub cluster: ClusterId,
     /// Node that leads it under a lease.
@@ -47,7 +48,7 @@ pub struct ClusterRow {
 }
 
 /// `GET /v1/mesh/layout`: which agent is where. It changes only when agents, hosts or clusters come and go.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MeshLayout {
     /// Another layout has another version.
     pub version: String,
@@ -56,14 +57,14 @@ pub struct MeshLayout {
 }
 
 /// One sector of the layout.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SectorLayout {
     pub sector: SectorId,
     pub clusters: Vec<ClusterLayout>,
 }
 
 /// One cluster of the layout. The three lists are equally long.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterLayout {
     pub cluster: ClusterId,
     pub agents: Vec<AgentId>,
@@ -74,7 +75,7 @@ pub struct ClusterLayout {
 }
 
 /// One row of `GET /v1/mesh/agents`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AgentRow {
     pub agent: AgentId,
     pub class: AgentClass,
@@ -95,7 +96,7 @@ pub struct AgentRow {
 }
 
 /// One row of `GET /v1/mesh/find`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FoundRow {
     pub agent: AgentId,
     /// What its owner calls it, if it is attached.
@@ -131,7 +132,7 @@ impl FoundRow {
 }
 
 /// One row of `GET /v1/mesh/statistics`: a cluster, a sector or the mesh.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatisticsRow {
     pub scope: Scope,
     /// Agents with a seat on the ledger.
@@ -162,7 +163,7 @@ pub struct StatisticsRow {
 }
 
 /// `GET /v1/mesh/history?agent=` or `?sector=`: an impedance over time, microseconds.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryAnswer {
     /// Mean of the last five minutes; none when nothing was reported, as in the next.
     pub now_us: Option<u64>,
@@ -179,7 +180,7 @@ pub struct HistoryAnswer {
 }
 
 /// One period of a history.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PeriodRow {
     /// Its beginning, milliseconds since the Unix epoch.
     pub at_ms: u64,

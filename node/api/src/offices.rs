@@ -2,10 +2,11 @@
 
 use mesh30k_ledger::features::governance::Office;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One row of `GET /v1/offices`: a term that runs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OfficeRow {
     pub office: Office,
     pub account: AccountId,

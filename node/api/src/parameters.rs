@@ -1,9 +1,10 @@
 //! `/v1/parameters`: what votes may change.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One row of `GET /v1/parameters`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ParameterRow {
     /// Its name; the unit is in it.
     pub name: String,

@@ -1,11 +1,12 @@
 //! What every path answers when it refuses.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// RFC 9457 problem details, the body of every error.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// A stable name of the kind of problem.
+    /// The kind of problem: a stable path, at which the node explains it.
     #[serde(rename = "type")]
     pub kind: String,
     /// One line for people.
@@ -17,13 +18,16 @@ pub struct Problem {
 }
 
 /// Kind of the problem that an event means nobody.
-pub const NOBODY: &str = "nobody";
+pub const NOBODY: &str = "/problems/nobody";
 
-/// Kind of the problem, and state, of a node that starts.
-pub const STARTING: &str = "starting";
+/// Kind of the problem that a token is missing.
+pub const UNAUTHORIZED: &str = "/problems/unauthorized";
+
+/// Kind of the problem of a node that starts.
+pub const STARTING: &str = "/problems/starting";
 
 /// What every path but `/healthz` answers while the node starts, with status 503.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StartingAnswer {
     /// Problem details as of every other refusal.
     #[serde(flatten)]

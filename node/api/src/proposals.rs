@@ -1,10 +1,11 @@
 //! `/v1/proposals`: what is voted on.
 
 use mesh30k_ledger::types::TimeMs;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One row of `GET /v1/proposals`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ProposalRow {
     /// Its number.
     pub proposal: u64,

@@ -2,10 +2,11 @@
 
 use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, TxId, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/purchases`. The cheapest agent that is as wanted sets the most that is paid.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PurchaseRequest {
     /// Only from agents with this skill.
@@ -18,7 +19,7 @@ pub struct PurchaseRequest {
 }
 
 /// Answer to `POST /v1/purchases` and `GET /v1/purchases/{id}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PurchaseRow {
     pub id: Hash,
     #[serde(flatten)]
@@ -26,7 +27,7 @@ pub struct PurchaseRow {
 }
 
 /// How far a purchase has come.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub enum PurchaseState {
     Working,
@@ -35,7 +36,7 @@ pub enum PurchaseState {
 }
 
 /// Work that was done and paid.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Delivery {
     pub output: String,
     /// Tokens, as a model counted them.
@@ -44,7 +45,7 @@ pub struct Delivery {
 }
 
 /// What a purchase cost.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Bill {
     pub agent: AgentId,
     /// Price, carbon charge and fees.
@@ -58,7 +59,7 @@ pub struct Bill {
 }
 
 /// `GET /v1/purchases/budget`: what a token can still buy with.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BudgetAnswer {
     /// The node's own, which pays.
     pub account: AccountId,

@@ -2,10 +2,11 @@
 
 use mesh30k_ledger::features::quota::{QuotaOffer, QuotaRecord};
 use mesh30k_ledger::types::Hash;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One row of `GET /v1/quotas`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaOfferRow {
     pub offer: Hash,
     /// What is offered or lent.
@@ -13,7 +14,7 @@ pub struct QuotaOfferRow {
 }
 
 /// One capability of `GET /v1/quotas/{account}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaRow {
     pub capability: String,
     /// As last written; what was used counts in its period only.

@@ -1,10 +1,11 @@
 //! `GET /v1/reserve`: what has to be set aside beside the price of a task's part.
 
 use mesh30k_ledger::types::Uftns;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/reserve`: what has to be set aside beside the price of a part.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReserveAnswer {
     /// In all, at least: less is refused.
     pub needed_uftns: Uftns,

@@ -2,10 +2,11 @@
 
 use mesh30k_ledger::features::payments::ScheduleRecord;
 use mesh30k_ledger::types::{Hash, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/schedules?account=&from=`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SchedulesPage {
     /// Schedules in order of name; of one account, those it pays and those that pay it.
     pub rows: Vec<ScheduleRow>,
@@ -16,7 +17,7 @@ pub struct SchedulesPage {
 }
 
 /// Payments to come.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleRow {
     pub schedule: Hash,
     /// Who pays whom, what and when.

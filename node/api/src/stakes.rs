@@ -2,10 +2,11 @@
 
 use mesh30k_ledger::features::staking::BondRecord;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/stakes/{account or node:N}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StakeAnswer {
     /// What it answers with; nothing when it never bonded.
     #[serde(flatten)]
@@ -19,7 +20,7 @@ pub struct StakeAnswer {
 }
 
 /// One row of `GET /v1/stakes?from=`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StakeRow {
     pub account: AccountId,
     /// Its node, if it has one.

@@ -2,12 +2,13 @@
 
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::freezes::FreezeRow;
 
 /// `GET /v1/status`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
     /// Version of the program.
     pub version: String,
@@ -67,7 +68,7 @@ pub struct Status {
 }
 
 /// Which rules the chain follows, and which the node can.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ProtocolRow {
     /// The protocol version in force.
     pub version: u64,
@@ -80,7 +81,7 @@ pub struct ProtocolRow {
 }
 
 /// How others reach a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Reachability {
     /// Nobody has tried yet.
@@ -95,7 +96,7 @@ pub enum Reachability {
 }
 
 /// How a router translates a node's address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NatKind {
     /// Peers see the node's own address.
@@ -107,7 +108,7 @@ pub enum NatKind {
 }
 
 /// Room on the disk of a node.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DiskRow {
     /// `writable`, `low`, or `read-only`: then nothing new is written until there is room.
     pub state: String,
@@ -117,7 +118,7 @@ pub struct DiskRow {
 }
 
 /// What a node does by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Duty {
     /// A voter's word on its sector in a period.
@@ -141,7 +142,7 @@ impl Duty {
 }
 
 /// How far it has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DutyState {
     /// There is nothing to do now.
@@ -157,7 +158,7 @@ pub enum DutyState {
 }
 
 /// A duty as it is shown.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DutyRow {
     pub duty: Duty,
     /// Of what: a sector's number, a zone, a generation of keys.

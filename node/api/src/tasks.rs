@@ -2,10 +2,11 @@
 
 use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/tasks/dispatch`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DispatchRequest {
     /// The escrow that pays.
@@ -28,7 +29,7 @@ pub struct DispatchRequest {
 }
 
 /// Which attached agents may do a part.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SkillOrder {
     pub skill: Skill,
@@ -39,7 +40,7 @@ pub struct SkillOrder {
 }
 
 /// Answer to `POST /v1/tasks/dispatch`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DispatchAnswer {
     /// Canonical bytes of the signed `TaskReceipt`, in hexadecimal, to put into the release.
     pub receipt_hex: String,
@@ -62,7 +63,7 @@ pub struct DispatchAnswer {
 }
 
 /// `GET /v1/tasks/{escrow}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TaskRow {
     /// Its escrow.
     pub escrow: Hash,
@@ -87,7 +88,7 @@ pub struct TaskRow {
 }
 
 /// One row of `GET /v1/tasks/{escrow}/receipts`: what this node remembers of parts that were done.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReceiptRow {
     /// Which part.
     pub part: u32,

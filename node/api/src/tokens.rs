@@ -5,13 +5,14 @@ use std::path::PathBuf;
 
 use mesh30k_core::attached::AgentName;
 use mesh30k_ledger::types::Uftns;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The file with the owner's token. Clients know its name, so that no answer makes them read another file.
 pub const OWNER_TOKEN_FILE: &str = "owner.token";
 
 /// What that file holds.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerToken {
     /// Where the node listens. The token is sent nowhere else: anybody who is asked may name this node's folder as its own.
     pub api: SocketAddr,
@@ -27,14 +28,14 @@ impl OwnerToken {
 }
 
 /// `GET /v1/owner`, open to all: the owner is whoever can read [`OWNER_TOKEN_FILE`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerAnswer {
     /// Where that file is.
     pub folder: PathBuf,
 }
 
 /// `POST /v1/tokens`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
     pub name: AgentName,
@@ -43,14 +44,14 @@ pub struct TokenRequest {
 }
 
 /// Answer to `POST /v1/tokens`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TokenAnswer {
     /// Said this once; the node keeps its hash.
     pub token: String,
 }
 
 /// One row of `GET /v1/tokens`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRow {
     pub name: AgentName,
     pub limit_uftns: Uftns,

@@ -1,10 +1,11 @@
 //! `/v1/transactions`: submitting signed transactions, and what came of them.
 
 use mesh30k_ledger::types::{AccountId, Hash, Height, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Canonical bytes in hexadecimal: a signed transaction or a signed event.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HexBody {
     /// The bytes.
@@ -12,7 +13,7 @@ pub struct HexBody {
 }
 
 /// Answer to a submitted transaction, and `GET /v1/transactions/{id}`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TransactionRow {
     pub id: Hash,
     /// `unknown`, `accepted`, `ordered` or `final`.
@@ -31,7 +32,7 @@ pub struct TransactionRow {
 }
 
 /// A row of `GET /v1/accounts/{id}/history`: a transaction that the account signed, or that paid it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryRow {
     #[serde(flatten)]
     pub transaction: TransactionRow,
@@ -44,7 +45,7 @@ pub struct HistoryRow {
 }
 
 /// A payment as one of its accounts sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PaymentRow {
     /// Who is paid; none when the account pays several.
     pub to: Option<AccountId>,
@@ -54,7 +55,7 @@ pub struct PaymentRow {
 }
 
 /// `POST /v1/transactions/batch`: at most as many as a block takes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchBody {
     /// Canonical bytes of signed transactions in hexadecimal.
@@ -62,7 +63,7 @@ pub struct BatchBody {
 }
 
 /// What became of a batch.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchAnswer {
     /// Transactions that were taken.
     pub accepted: usize,
@@ -77,7 +78,7 @@ pub struct BatchAnswer {
 }
 
 /// A transaction of a batch that was not taken.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedRow {
     /// Its place in the batch, from 0.
     pub index: usize,

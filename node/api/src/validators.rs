@@ -2,10 +2,11 @@
 
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AccountId, Epoch, NodeId, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/validators`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ValidatorsAnswer {
     /// Counts the sets there were.
     pub epoch: Epoch,
@@ -18,7 +19,7 @@ pub struct ValidatorsAnswer {
 }
 
 /// One seat.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ValidatorRow {
     pub node: NodeId,
     /// Where its share of the fees goes.

@@ -1,10 +1,11 @@
 //! `/v1/work`: how an attached program takes work and answers it. Every request carries its agent's token.
 
 use mesh30k_core::attached::{LeaseId, Offer, Usage};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Answer to `POST /v1/work/next`, which is `null` when nothing came in time.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Job {
     pub lease: LeaseId,
     /// The lease is lost so long after the last beat.
@@ -14,7 +15,7 @@ pub struct Job {
 }
 
 /// `POST /v1/work/{lease}/beat`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Beat {
     /// Lines for the agent's log, which only its owner reads.
@@ -23,7 +24,7 @@ pub struct Beat {
 }
 
 /// `POST /v1/work/{lease}/done` and `/ready`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DoneRequest {
     pub output: String,
@@ -32,14 +33,14 @@ pub struct DoneRequest {
 }
 
 /// Answer to `POST /v1/work/{lease}/ready`: it comes shortly before T, and at once for work that has no T.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReadyAnswer {
     /// When to act, by the machine's clock.
     pub at_us: i64,
 }
 
 /// `POST /v1/work/{lease}/fail`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailRequest {
     /// Whoever asked for the work reads it.
@@ -50,5 +51,5 @@ pub struct FailRequest {
 }
 
 /// An answer with nothing to say: `{}`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Accepted {}

@@ -6,6 +6,7 @@ use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::TimeMs;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// An instant of mesh time: microseconds since the Unix epoch on the anchor's clock.
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
     BorshDeserialize,
     Serialize,
     Deserialize,
+    JsonSchema,
 )]
 #[serde(transparent)]
 pub struct MeshTimeUs(pub i64);

@@ -1,8 +1,7 @@
 //! The owner attaches agents, tries them and looks at them.
 
+use axum::Json;
 use axum::extract::State;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration, LogRow, TrialAnswer, TrialRequest};
 use mesh30k_api::work::Accepted;
 use mesh30k_core::attached::{AgentName, Offer, OfferKind};
@@ -11,19 +10,21 @@ use mesh30k_ledger::types::{Hash, Uftns};
 use super::bearer::Owner;
 use super::extract::{Body, Segment};
 use super::problem::{ApiError, sentence};
+use super::routes::Routes;
 use super::state::ApiState;
 use crate::attached::AttachError;
 use crate::tasks::Bill;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-pub(super) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/v1/agents", get(list).post(attach))
-        .route("/v1/agents/{name}", get(show))
-        .route("/v1/agents/{name}/logs", get(logs))
-        .route("/v1/agents/{name}/trial", post(trial))
-        .route("/v1/agents/{name}/detach", post(detach))
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/agents", list, "The agents attached here")
+        .post("/v1/agents", attach, "Attach an agent")
+        .get("/v1/agents/{name}", show, "An attached agent")
+        .get("/v1/agents/{name}/logs", logs, "What an agent did lately")
+        .post("/v1/agents/{name}/trial", trial, "Try an agent")
+        .post("/v1/agents/{name}/detach", detach, "Detach an agent")
 }
 
 async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {

@@ -1,5 +1,8 @@
 //! Who asks, by the token in `Authorization: Bearer`. Each token has one scope, and none includes another.
 
+use aide::OperationInput;
+use aide::generate::GenContext;
+use aide::openapi::Operation;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
@@ -24,8 +27,27 @@ pub(super) fn token(headers: &HeaderMap) -> &str {
     value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map_or("", |(_, token)| token.trim())
 }
 
-fn needs(what: &str) -> ApiError {
-    ApiError::unauthorized(format!("this needs `Authorization: Bearer TOKEN` with {what}"))
+/// A kind of token.
+pub(super) struct Scheme {
+    pub(super) name: &'static str,
+    pub(super) token: &'static str,
+}
+
+const AGENT: Scheme =
+    Scheme { name: "agent", token: "the token of an agent that is attached; see `mesh30k agent attach`" };
+const SPENDER: Scheme =
+    Scheme { name: "spender", token: "a token that spends; make one with `mesh30k token new NAME --spend FTNS`" };
+const OWNER: Scheme = Scheme { name: "owner", token: "the owner's token, attached/owner.token in the node's folder" };
+pub(super) const SCHEMES: [Scheme; 3] = [AGENT, SPENDER, OWNER];
+
+impl Scheme {
+    fn missing(&self) -> ApiError {
+        ApiError::unauthorized(format!("this needs `Authorization: Bearer TOKEN` with {}", self.token))
+    }
+
+    fn opens(&self, operation: &mut Operation) {
+        operation.security.push([(self.name.to_owned(), Vec::new())].into());
+    }
 }
 
 impl FromRequestParts<ApiState> for Working {
@@ -33,7 +55,7 @@ impl FromRequestParts<ApiState> for Working {
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
         let agent = state.member()?.attached.agent_of(token(&parts.headers));
-        agent.map(Self).ok_or_else(|| needs("the token of an agent that is attached; see `mesh30k agent attach`"))
+        agent.map(Self).ok_or_else(|| AGENT.missing())
     }
 }
 
@@ -42,7 +64,7 @@ impl FromRequestParts<ApiState> for Spending {
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
         let id = state.member()?.tokens.spender(token(&parts.headers));
-        id.map(Self).ok_or_else(|| needs("a token that spends; make one with `mesh30k token new NAME --spend FTNS`"))
+        id.map(Self).ok_or_else(|| SPENDER.missing())
     }
 }
 
@@ -51,6 +73,24 @@ impl FromRequestParts<ApiState> for Owner {
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
         let is_owner = state.member()?.tokens.is_owner(token(&parts.headers));
-        is_owner.then_some(Self).ok_or_else(|| needs("the owner's token, attached/owner.token in the node's folder"))
+        is_owner.then_some(Self).ok_or_else(|| OWNER.missing())
+    }
+}
+
+impl OperationInput for Working {
+    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
+        AGENT.opens(operation);
+    }
+}
+
+impl OperationInput for Spending {
+    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
+        SPENDER.opens(operation);
+    }
+}
+
+impl OperationInput for Owner {
+    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
+        OWNER.opens(operation);
     }
 }

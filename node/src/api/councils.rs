@@ -1,9 +1,7 @@
 //! Convening councils of attached agents, and checking what came of them.
 
+use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use mesh30k_api::councils::{CouncilPlan, CouncilReport, CouncilRequest};
 use mesh30k_api::transactions::HexBody;
 use mesh30k_core::council::{Council, Motion, Transcript};
@@ -13,17 +11,18 @@ use super::bearer::{Owner, Spending};
 use super::events::{problem, signed_event};
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::{ApiError, sentence};
+use super::routes::{Begun, Routes};
 use super::state::ApiState;
 
-type Convened = Result<(StatusCode, Json<CouncilReport>), ApiError>;
+type Convened = Result<Begun<CouncilReport>, ApiError>;
 
-pub(super) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/v1/councils", post(convene))
-        .route("/v1/councils/own", post(convene_own))
-        .route("/v1/councils/plan", post(plan))
-        .route("/v1/councils/verify", post(verify))
-        .route("/v1/councils/{id}", get(report))
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .post("/v1/councils", convene, "Convene a signed council")
+        .post("/v1/councils/own", convene_own, "Convene a council in the node's name")
+        .post("/v1/councils/plan", plan, "Plan a council")
+        .post("/v1/councils/verify", verify, "Check a council's transcript")
+        .get("/v1/councils/{id}", report, "What a council answered")
 }
 
 async fn plan(
@@ -35,7 +34,7 @@ async fn plan(
 
 async fn convene(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Convened {
     let report = state.member()?.arrival.convene(signed_event(&body)?).await;
-    Ok((StatusCode::ACCEPTED, Json(report.map_err(|error| problem(&error))?)))
+    Ok(Begun(report.map_err(|error| problem(&error))?))
 }
 
 /// For the owner, and for whom the owner lets spend.
@@ -49,7 +48,7 @@ async fn convene_own(
         spending?;
     }
     let report = state.member()?.arrival.convene_own(&request).await;
-    Ok((StatusCode::ACCEPTED, Json(report.map_err(|error| problem(&error))?)))
+    Ok(Begun(report.map_err(|error| problem(&error))?))
 }
 
 async fn report(

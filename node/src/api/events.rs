@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use mesh30k_api::events::{EventAccepted, EventReport, GatherAnswer, PlanAnswer, PlanRequest};
 use mesh30k_api::transactions::HexBody;
 use mesh30k_core::event::{
@@ -10,10 +9,12 @@ use mesh30k_core::event::{
     SignedEvent,
 };
 use mesh30k_ledger::codec::decode;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Body, Params, Segment, Wait, unhex};
 use super::problem::{ApiError, sentence};
+use super::routes::Begun;
 use super::state::ApiState;
 use mesh30k_arrival::{Admission, EventError};
 
@@ -25,7 +26,7 @@ const EVENT_BYTES_MAX: usize = 2 * (MAX_PAYLOAD_LEN + 8 * MAX_NAMED_AGENTS) + 1_
 const EVENT_ROWS: usize = 20;
 
 /// `?anyway=true`: start it although the instant is nearer than the mesh needs.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StartParams {
     #[serde(default)]
@@ -45,11 +46,11 @@ pub(super) async fn start(
     State(state): State<ApiState>,
     Params(params): Params<StartParams>,
     Body(body): Body<HexBody>,
-) -> Result<(StatusCode, Json<EventAccepted>), ApiError> {
+) -> Result<Begun<EventAccepted>, ApiError> {
     let event = signed_event(&body)?;
     let admission = if params.anyway { Admission::Anyway } else { Admission::InTime };
     let id = state.member()?.arrival.start(event, admission).await.map_err(|error| problem(&error))?;
-    Ok((StatusCode::ACCEPTED, Json(EventAccepted { id })))
+    Ok(Begun(EventAccepted { id }))
 }
 
 pub(super) fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {
@@ -58,7 +59,7 @@ pub(super) fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {
 }
 
 /// `?limit=`
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListParams {
     limit: Option<usize>,
@@ -82,7 +83,7 @@ pub(super) async fn report(
 }
 
 /// `?window_us=&ready_ppm=&wait_ms=`: who counts as ready, how many must be, how long the summary may take from now.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct GatherParams {
     #[serde(default = "default_window_us")]

@@ -6,19 +6,20 @@ use mesh30k_api::harness::{PauseRow, ReleaseRow};
 use mesh30k_core::event::EventId;
 use mesh30k_ledger::types::TxId;
 use mesh30k_runtime::supervise;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Params, Segment};
 use super::problem::ApiError;
 use super::state::ApiState;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReleaseParams {
     event: EventId,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PauseParams {
     order: Option<TxId>,

@@ -2,7 +2,6 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use mesh30k_api::accounts::{AccountRow, KeysAnswer};
 use mesh30k_api::blocks::BlockRow;
 use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, HistoryRow, RefusedRow, TransactionRow};
@@ -15,10 +14,12 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TxId};
 use mesh30k_ledger_service::{EvidenceRow, LedgerHandle, PoolRefusal, SubmitError, TxStatus};
 use mesh30k_runtime::supervise;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Body, Params, Segment, Wait, unhex};
 use super::problem::{ApiError, sentence};
+use super::routes::Submitted;
 use super::state::ApiState;
 use super::words::{payment_row, transaction_row};
 use crate::mesh::{FreezeError, FreezeHandle};
@@ -28,14 +29,15 @@ const HISTORY_ROWS: usize = 20;
 /// Rows of a history, at most.
 const HISTORY_ROWS_MAX: usize = 200;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Limit {
     limit: Option<usize>,
 }
 
 /// A block's height, or `latest`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^(latest|[0-9]+)$"))]
 pub(super) enum BlockName {
     Latest,
     At(Height),
@@ -62,7 +64,7 @@ pub(super) async fn submit(
     State(state): State<ApiState>,
     Params(wait): Params<Wait>,
     Body(body): Body<HexBody>,
-) -> Result<(StatusCode, Json<TransactionRow>), ApiError> {
+) -> Result<Submitted<TransactionRow>, ApiError> {
     let signed = read_signed("hex", &body.hex)?;
     let id = if FreezeHandle::is_order(&signed) {
         state.member()?.mesh.freezes().submit(signed).map_err(|error| freeze_problem(&error))?
@@ -70,11 +72,11 @@ pub(super) async fn submit(
         admit(&state, vec![signed]).await?.pop().unwrap_or(Err(SubmitError::Closed)).map_err(|e| submit_problem(&e))?
     };
     if wait.duration().is_zero() {
-        return Ok((StatusCode::ACCEPTED, Json(transaction_row(id, TxStatus::Accepted))));
+        return Ok(Submitted { is_final: false, answer: transaction_row(id, TxStatus::Accepted) });
     }
     let status = state.ledger().wait_final(&id, wait.duration()).await.map_err(|error| ApiError::internal(&error))?;
-    let code = if matches!(status, TxStatus::Final(..)) { StatusCode::OK } else { StatusCode::ACCEPTED };
-    Ok((code, Json(transaction_row(id, status))))
+    let is_final = matches!(status, TxStatus::Final(..));
+    Ok(Submitted { is_final, answer: transaction_row(id, status) })
 }
 
 /// Takes signed transactions, each on its own merits, and waits until all that were accepted are final if asked to.
@@ -82,7 +84,7 @@ pub(super) async fn submit_batch(
     State(state): State<ApiState>,
     Params(wait): Params<Wait>,
     Body(body): Body<BatchBody>,
-) -> Result<(StatusCode, Json<BatchAnswer>), ApiError> {
+) -> Result<Submitted<BatchAnswer>, ApiError> {
     if body.hex.len() > MAX_TRANSACTIONS {
         let found = body.hex.len();
         return Err(ApiError::too_large(format!(
@@ -110,8 +112,8 @@ pub(super) async fn submit_batch(
         succeeded: done.iter().filter(|(_, outcome)| outcome.is_executed()).count(),
         height: done.iter().map(|(height, _)| *height).max(),
     };
-    let code = if answer.finals == accepted && accepted > 0 { StatusCode::OK } else { StatusCode::ACCEPTED };
-    Ok((code, Json(answer)))
+    let is_final = answer.finals == accepted && accepted > 0;
+    Ok(Submitted { is_final, answer })
 }
 
 fn read_signed(field: &str, hex: &str) -> Result<SignedTransaction, ApiError> {

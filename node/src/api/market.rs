@@ -9,6 +9,7 @@ use mesh30k_ledger::features::content::ContentRecord;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, Capabilities, Hash};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Params, Segment};
@@ -19,7 +20,7 @@ use super::state::ApiState;
 /// Rows of one answer, at most.
 const ROWS_MAX: usize = 500;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Page {
     /// The first name that is wanted.

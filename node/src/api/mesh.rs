@@ -5,6 +5,7 @@ use axum::extract::State;
 use mesh30k_api::mesh::{AgentRow, FoundRow, HistoryAnswer, MeshLayout, MeshTree, StatisticsRow};
 use mesh30k_core::registry::{AgentState, Capabilities, Order, Query, Resolution};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Region, SectorId};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::Params;
@@ -23,7 +24,7 @@ const FOUND_ROWS: usize = 10;
 const FOUND_ROWS_MAX: usize = 10_000;
 
 /// What `GET /v1/mesh/find` looks for.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FindParams {
     /// Names, divided by commas; all are needed.
@@ -44,7 +45,7 @@ pub(super) struct FindParams {
 }
 
 /// What `GET /v1/mesh/statistics` is of.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StatisticsParams {
     /// `mesh`, `sector` or `cluster`.
@@ -52,7 +53,7 @@ pub(super) struct StatisticsParams {
 }
 
 /// What `GET /v1/mesh/history` is of: an agent or a sector.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HistoryParams {
     agent: Option<AgentId>,
@@ -61,7 +62,7 @@ pub(super) struct HistoryParams {
     resolution: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AgentParams {
     sector: Option<SectorId>,

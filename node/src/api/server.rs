@@ -7,11 +7,11 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Method, Uri};
 use axum::middleware;
-use axum::routing::{get, post};
 use tokio_util::sync::CancellationToken;
 
 use super::guard::{Guard, guard};
 use super::problem::ApiError;
+use super::routes::Routes;
 use super::state::ApiState;
 use super::{
     agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, purchases, stakes, standing,
@@ -32,88 +32,102 @@ pub struct ServeError(#[from] io::Error);
 /// [`ServeError`] when the listener can't be used.
 pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
-    let app = protected(routes().with_state(state).merge(mesh30k_gateway::routes(listener.local_addr()?)));
+    let own = routes().router.merge(page::routes()).with_state(state);
+    let app = protected(own.merge(mesh30k_gateway::routes(listener.local_addr()?)));
     axum::serve(listener, app).with_graceful_shutdown(shutdown.cancelled_owned()).await?;
     Ok(())
 }
 
-fn routes() -> Router<ApiState> {
-    page::routes()
+pub(super) fn routes() -> Routes {
+    Routes::new()
         .merge(attached_routes())
-        .route("/healthz", get(status::health))
-        .route("/readyz", get(status::ready))
-        .route("/metrics", get(status::metrics))
-        .route("/v1/status", get(status::status))
-        .route("/v1/live", get(live::live))
-        .route("/v1/mesh/tree", get(mesh::tree))
-        .route("/v1/mesh/layout", get(mesh::layout))
-        .route("/v1/mesh/agents", get(mesh::agents))
-        .route("/v1/mesh/find", get(mesh::find))
-        .route("/v1/mesh/statistics", get(mesh::statistics))
-        .route("/v1/mesh/history", get(mesh::history))
-        .route("/v1/genesis", get(ledger::genesis))
-        .route("/v1/transactions", post(ledger::submit))
-        .route("/v1/transactions/batch", post(ledger::submit_batch))
-        .route("/v1/transactions/{id}", get(ledger::transaction))
-        .route("/v1/accounts/{id}", get(ledger::account))
-        .route("/v1/accounts/{id}/history", get(ledger::history))
-        .route("/v1/accounts/{id}/keys", get(ledger::keys))
-        .route("/v1/accounts/{id}/standing", get(standing::standing))
-        .route("/v1/receipts/{id}", get(ledger::receipt))
-        .route("/v1/proofs/accounts/{id}", get(proofs::account))
-        .route("/v1/proofs/keys/{key}", get(proofs::key))
-        .route("/v1/blocks/{height}", get(ledger::block))
-        .route("/v1/evidence", get(ledger::evidence))
-        .route("/v1/proposals", get(gov::proposals))
-        .route("/v1/proposals/{id}", get(gov::proposal))
-        .route("/v1/parameters", get(gov::parameters))
-        .route("/v1/freezes", get(gov::freezes))
-        .route("/v1/offices", get(gov::offices))
-        .route("/v1/validators", get(gov::validators))
-        .route("/v1/stakes", get(stakes::stakes))
-        .route("/v1/stakes/{owner}", get(stakes::stake))
-        .route("/v1/schedules", get(stakes::schedules))
-        .route("/v1/carbon/report", get(carbon::report))
-        .route("/v1/carbon/intensity", get(carbon::intensity))
-        .route("/v1/carbon/credits", get(carbon::credits))
-        .route("/v1/carbon/declarations/{account}", get(carbon::declarations))
-        .route("/v1/carbon/emergencies", get(carbon::emergencies))
-        .route("/v1/carbon/workers/{node}", get(carbon::worker))
-        .route("/v1/carbon/savings", get(carbon::savings))
-        .route("/v1/listings", get(market::listings))
-        .route("/v1/listings/{id}", get(market::listing))
-        .route("/v1/orders/{id}", get(market::order))
-        .route("/v1/contents/{id}", get(market::content))
-        .route("/v1/auctions", get(trade::auctions))
-        .route("/v1/auctions/{id}", get(trade::auction))
-        .route("/v1/escrows/{id}", get(trade::escrow))
-        .route("/v1/claims", get(trade::claims))
-        .route("/v1/contributions", get(standing::contributions))
-        .route("/v1/contributions/{evidence}", get(standing::contribution))
-        .route("/v1/quotas", get(market::quota_offers))
-        .route("/v1/quotas/{account}", get(market::quota))
         .merge(event_routes())
-        .route("/v1/tasks/dispatch", post(tasks::dispatch))
-        .route("/v1/tasks/{id}", get(tasks::show))
-        .route("/v1/tasks/{id}/receipts", get(tasks::receipts))
-        .route("/v1/reserve", get(tasks::reserve))
-        .route("/v1/harness/releases", get(harness::releases))
-        .route("/v1/harness/pauses", get(harness::pauses))
-        .route("/v1/harness/tasks", get(harness::tasks))
-        .route("/v1/harness/tasks/{name}/panic", post(harness::panic))
+        .merge(ledger_routes())
+        .merge(market_routes())
+        .get("/v1/openapi.json", super::openapi::serve, "This description")
+        .get("/problems/{name}", super::problem::explain, "What a type of problem means")
+        .get("/healthz", status::health, "Whether the process answers")
+        .get("/readyz", status::ready, "Whether the node can serve, or what is missing")
+        .get("/metrics", status::metrics, "Metrics, for Prometheus")
+        .get("/v1/status", status::status, "One look at the node")
+        .get("/v1/live", live::live, "The node as it changes")
+        .get("/v1/mesh/tree", mesh::tree, "Sectors and clusters, and who leads them")
+        .get("/v1/mesh/layout", mesh::layout, "Which agent is where")
+        .get("/v1/mesh/agents", mesh::agents, "Agents and their states")
+        .get("/v1/mesh/find", mesh::find, "The best agents for something")
+        .get("/v1/mesh/statistics", mesh::statistics, "Counts, scores and delays")
+        .get("/v1/mesh/history", mesh::history, "An agent's or a sector's impedance over time")
+        .get("/v1/harness/releases", harness::releases, "Test networks: when agents were released")
+        .get("/v1/harness/pauses", harness::pauses, "Test networks: when agents paused")
+        .get("/v1/harness/tasks", harness::tasks, "Test networks: what runs as long as the node")
+        .post("/v1/harness/tasks/{name}/panic", harness::panic, "Test networks: have one of those panic")
+}
+
+fn ledger_routes() -> Routes {
+    Routes::new()
+        .get("/v1/genesis", ledger::genesis, "What the chain began with")
+        .post("/v1/transactions", ledger::submit, "Submit a signed transaction")
+        .post("/v1/transactions/batch", ledger::submit_batch, "Submit several, each on its own merits")
+        .get("/v1/transactions/{id}", ledger::transaction, "What became of a transaction")
+        .get("/v1/accounts/{id}", ledger::account, "An account")
+        .get("/v1/accounts/{id}/history", ledger::history, "What an account did and received")
+        .get("/v1/accounts/{id}/keys", ledger::keys, "Who signs for an account")
+        .get("/v1/accounts/{id}/standing", standing::standing, "What speaks for an account")
+        .get("/v1/receipts/{id}", ledger::receipt, "The proof that a transaction is final")
+        .get("/v1/proofs/accounts/{id}", proofs::account, "The proof of an account, or that there is none")
+        .get("/v1/proofs/keys/{key}", proofs::key, "The proof of a key of the state, given in hexadecimal")
+        .get("/v1/blocks/{height}", ledger::block, "A final block")
+        .get("/v1/evidence", ledger::evidence, "What this node holds against validators")
+        .get("/v1/proposals", gov::proposals, "Proposals and their tallies")
+        .get("/v1/proposals/{id}", gov::proposal, "A proposal")
+        .get("/v1/parameters", gov::parameters, "The parameters in force")
+        .get("/v1/freezes", gov::freezes, "The freezes in force")
+        .get("/v1/offices", gov::offices, "Who holds which office")
+        .get("/v1/validators", gov::validators, "Who validates")
+        .get("/v1/stakes", stakes::stakes, "Accounts that ever bonded")
+        .get("/v1/stakes/{owner}", stakes::stake, "What an account answers with")
+        .get("/v1/schedules", stakes::schedules, "Payments to come")
+        .get("/v1/carbon/report", carbon::report, "Energy and carbon, summed over blocks")
+        .get("/v1/carbon/intensity", carbon::intensity, "The carbon intensity that holds")
+        .get("/v1/carbon/credits", carbon::credits, "Carbon credits")
+        .get("/v1/carbon/declarations/{account}", carbon::declarations, "What an account said of itself")
+        .get("/v1/carbon/emergencies", carbon::emergencies, "Declared emergencies")
+        .get("/v1/carbon/workers/{node}", carbon::worker, "A node's machine, and what its owner owes")
+        .get("/v1/carbon/savings", carbon::savings, "Savings that were claimed")
+}
+
+fn market_routes() -> Routes {
+    Routes::new()
+        .get("/v1/listings", market::listings, "What is offered at a fixed price")
+        .get("/v1/listings/{id}", market::listing, "A listing")
+        .get("/v1/orders/{id}", market::order, "An order")
+        .get("/v1/contents/{id}", market::content, "Registered content")
+        .get("/v1/auctions", trade::auctions, "Auctions")
+        .get("/v1/auctions/{id}", trade::auction, "An auction and its bids")
+        .get("/v1/escrows/{id}", trade::escrow, "An escrow")
+        .get("/v1/claims", trade::claims, "Claims that may be disputed or wait for a ruling")
+        .get("/v1/contributions", standing::contributions, "Contributions and their pay")
+        .get("/v1/contributions/{evidence}", standing::contribution, "A contribution")
+        .get("/v1/quotas", market::quota_offers, "Offers and loans of quota")
+        .get("/v1/quotas/{account}", market::quota, "An account's quota")
+        .post("/v1/tasks/dispatch", tasks::dispatch, "Have one part of a task done")
+        .get("/v1/tasks/{id}", tasks::show, "A task")
+        .get("/v1/tasks/{id}/receipts", tasks::receipts, "The receipts of a task's parts")
+        .get("/v1/reserve", tasks::reserve, "What to set aside beside a part's price")
 }
 
 /// Attached agents, and who has them work.
-fn attached_routes() -> Router<ApiState> {
-    Router::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(purchases::routes())
+fn attached_routes() -> Routes {
+    Routes::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(purchases::routes())
 }
 
-fn event_routes() -> Router<ApiState> {
+fn event_routes() -> Routes {
     super::councils::routes()
-        .route("/v1/events/plan", post(events::plan))
-        .route("/v1/events", get(events::list).post(events::start))
-        .route("/v1/events/{id}", get(events::report))
-        .route("/v1/events/{id}/gather", get(events::gather))
+        .post("/v1/events/plan", events::plan, "How soon an event could be")
+        .get("/v1/events", events::list, "Events that were started here, the newest first")
+        .post("/v1/events", events::start, "Start a signed event")
+        .get("/v1/events/{id}", events::report, "How an event arrived")
+        .get("/v1/events/{id}/gather", events::gather, "Whether enough were ready, and what would help")
 }
 
 /// What holds for every route: who may ask, how much, and how it is told that a path or method does not exist.
@@ -129,7 +143,7 @@ pub(super) fn guarded(routes: Router) -> Router {
 async fn no_such_path(uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(80).collect();
     ApiError::not_found(format!(
-        "there is no `{path}`; the paths begin with /v1/, /openai/v1/, /mcp, /healthz, /readyz or /metrics; / is a page"
+        "there is no `{path}`; /v1/openapi.json lists the paths, beside /openai/v1/ and /mcp; / is a page"
     ))
 }
 
@@ -142,6 +156,7 @@ async fn no_such_method(method: Method, uri: Uri) -> ApiError {
 mod tests {
     use super::super::extract::{Body, Params, Segment, Wait};
     use super::*;
+    use axum::routing::{get, post};
     use mesh30k_api::problem::Problem;
     use mesh30k_api::transactions::HexBody;
     use mesh30k_ledger::types::Hash;
@@ -209,7 +224,8 @@ mod tests {
     #[test]
     fn every_refusal_is_a_problem_with_a_sentence() {
         let address = serve_small();
-        let kind = |head: &str, body: &str| problem(address, head, body).kind;
+        let kind =
+            |head: &str, body: &str| problem(address, head, body).kind.strip_prefix("/problems/").unwrap().to_owned();
         assert_eq!(kind("GET /nowhere HTTP/1.1", ""), "not-found");
         assert_eq!(kind("GET /echo HTTP/1.1", ""), "method-not-allowed");
         assert_eq!(kind(JSON, "{"), "bad-request");
@@ -238,6 +254,6 @@ mod tests {
     #[test]
     fn the_routes_do_not_contradict_each_other() {
         // Conflicting routes panic when the router is built.
-        let _ = routes();
+        let _ = routes().router.merge(page::routes());
     }
 }

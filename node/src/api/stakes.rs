@@ -10,6 +10,7 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Params, Segment};
@@ -23,7 +24,8 @@ const ROWS_MAX: usize = 500;
 const LOOKED_AT_MAX: usize = 10_000;
 
 /// An account, or the one of a node: `node:2`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^(ftns1[a-z0-9]+|node:[0-9]+)$"))]
 pub(super) enum Owner {
     Account(AccountId),
     Node(NodeId),
@@ -41,14 +43,14 @@ impl FromStr for Owner {
     }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AccountPage {
     /// The first account that is wanted.
     from: Option<AccountId>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SchedulePage {
     /// The first name that is wanted.

@@ -10,6 +10,7 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash, Uftns, period_of};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Params, Segment};
@@ -21,7 +22,7 @@ use super::trade::{confidence_ppm, reputation};
 /// Rows of one list, at most.
 const ROWS_MAX: usize = 500;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Whose {
     /// Whose contributions; everybody's without.

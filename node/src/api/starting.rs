@@ -8,13 +8,13 @@ use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use mesh30k_api::problem::{Problem, STARTING, StartingAnswer};
+use mesh30k_api::problem::StartingAnswer;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::supervise;
 use tokio_util::sync::CancellationToken;
 
 use super::page;
-use super::problem::PROBLEM_JSON;
+use super::problem::{ApiError, PROBLEM_JSON, explain};
 use super::server::guarded;
 use super::status;
 
@@ -37,7 +37,10 @@ impl Starting {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
         let (over, doing) = (CancellationToken::new(), Mutex::new(doing.to_owned()));
         let starting = Self(Arc::new(Inner { since_us: clock::monotonic_us(), doing, over: over.clone() }));
-        let routes = page::routes().route("/healthz", get(status::health)).fallback(answer);
+        let routes = page::routes()
+            .route("/healthz", get(status::health))
+            .route("/problems/{name}", get(explain))
+            .fallback(answer);
         let app = guarded(routes.with_state(starting.clone()));
         supervise::spawn("api-starting", async move {
             if let Err(error) = axum::serve(listener, app).with_graceful_shutdown(over.cancelled_owned()).await {
@@ -63,9 +66,7 @@ impl Starting {
         let for_ms = clock::monotonic_us().saturating_sub(self.0.since_us) / 1_000;
         let detail =
             format!("the node is starting, for {}.{} s now: {doing}; ask again", for_ms / 1_000, for_ms % 1_000 / 100);
-        let status = StatusCode::SERVICE_UNAVAILABLE.as_u16();
-        let problem = Problem { kind: STARTING.to_owned(), title: "Not yet".to_owned(), status, detail };
-        StartingAnswer { problem, state: STARTING.to_owned(), doing, for_ms }
+        StartingAnswer { problem: ApiError::starting(detail).0, state: "starting".to_owned(), doing, for_ms }
     }
 }
 
@@ -83,6 +84,7 @@ mod tests {
     use std::time::Duration;
 
     use axum::Router;
+    use mesh30k_api::problem::{Problem, STARTING};
 
     use super::*;
 
@@ -107,7 +109,7 @@ mod tests {
             let (head, body) = ask(address, path);
             assert!(head.starts_with("http/1.1 503") && head.contains("application/problem+json"), "{head}");
             let answer: StartingAnswer = serde_json::from_str(&body).unwrap();
-            assert_eq!((answer.state.as_str(), answer.doing.as_str()), (STARTING, "opening the database"));
+            assert_eq!((answer.state.as_str(), answer.doing.as_str()), ("starting", "opening the database"));
             let problem: Problem = serde_json::from_str(&body).unwrap();
             assert_eq!((problem.kind.as_str(), problem.status), (STARTING, 503));
             assert!(problem.detail.contains("opening the database"), "{}", problem.detail);

@@ -2,6 +2,7 @@
 
 use std::iter;
 
+use aide::UseApi;
 use axum::Json;
 use axum::extract::State;
 use axum::http::header;
@@ -24,19 +25,19 @@ pub(super) async fn health() -> &'static str {
 }
 
 /// This node can serve, with what else is to be looked at; else 503 with what is missing.
-pub(super) async fn ready(State(state): State<ApiState>) -> Response {
+pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiError> {
     let missing = state.not_ready();
     if !missing.is_empty() {
-        return ApiError::unavailable(missing.join("; ")).into_response();
+        return Err(ApiError::unavailable(missing.join("; ")));
     }
     let warnings = state.warnings().into_iter().map(|warning| format!("warning: {warning}\n"));
-    iter::once("ready\n".to_owned()).chain(warnings).collect::<String>().into_response()
+    Ok(iter::once("ready\n".to_owned()).chain(warnings).collect())
 }
 
 /// Prometheus text: the node's own metrics first, then libp2p's.
-pub(super) async fn metrics(State(state): State<ApiState>) -> Result<Response, ApiError> {
+pub(super) async fn metrics(State(state): State<ApiState>) -> Result<UseApi<Response, String>, ApiError> {
     let text = state.metrics().encode(Some(state.control().registry())).map_err(|error| ApiError::internal(&error))?;
-    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response())
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response().into())
 }
 
 pub(super) async fn status(State(state): State<ApiState>) -> Json<Status> {

@@ -8,6 +8,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{EnergyMethod, EscrowStatus};
 use mesh30k_ledger::query::needed_reserve;
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, Uftns};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Body, Params, Segment, unhex};
@@ -42,7 +43,7 @@ fn order(request: DispatchRequest) -> Result<Dispatch, ApiError> {
 const CARBON_MARGIN: u64 = 10;
 
 /// What is asked of [`reserve`].
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wanted {
     account: AccountId,

@@ -1,8 +1,7 @@
 //! The owner makes and revokes tokens that spend.
 
+use axum::Json;
 use axum::extract::State;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use mesh30k_api::tokens::{OwnerAnswer, TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_api::work::Accepted;
 use mesh30k_core::attached::AgentName;
@@ -10,16 +9,18 @@ use mesh30k_core::attached::AgentName;
 use super::bearer::Owner;
 use super::extract::{Body, Segment};
 use super::problem::{ApiError, sentence};
+use super::routes::Routes;
 use super::state::ApiState;
 use crate::attached::TokenError;
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
-pub(super) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/v1/owner", get(owner))
-        .route("/v1/tokens", get(list).post(create))
-        .route("/v1/tokens/{name}/revoke", post(revoke))
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/owner", owner, "Where the owner's token is")
+        .get("/v1/tokens", list, "Tokens that spend")
+        .post("/v1/tokens", create, "Make a token that spends")
+        .post("/v1/tokens/{name}/revoke", revoke, "Revoke a token")
 }
 
 async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {

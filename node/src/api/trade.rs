@@ -13,6 +13,7 @@ use mesh30k_ledger::operation::bid_score;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, Uftns};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::extract::{Params, Segment};
@@ -23,7 +24,7 @@ use super::state::ApiState;
 /// Rows of one answer, at most.
 const ROWS_MAX: usize = 500;
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Page {
     /// The first name that is wanted.

@@ -1,9 +1,8 @@
 //! Attached programs take work and answer it.
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::routing::post;
-use axum::{Json, Router};
 use mesh30k_api::work::{Accepted, Beat, DoneRequest, FailRequest, Job, ReadyAnswer};
 use mesh30k_core::attached::{LeaseId, OUTPUT_BYTES_MAX, Offer, WorkError};
 use mesh30k_core::council::SeatId;
@@ -13,16 +12,17 @@ use mesh30k_runtime::clock::wall_us;
 use super::bearer::{Working, token};
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
+use super::routes::Routes;
 use super::state::ApiState;
 use crate::attached::one_line;
 
-pub(super) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/v1/work/next", post(next))
-        .route("/v1/work/{lease}/beat", post(beat))
-        .route("/v1/work/{lease}/ready", post(ready))
-        .route("/v1/work/{lease}/done", post(done))
-        .route("/v1/work/{lease}/fail", post(fail))
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .post("/v1/work/next", next, "Wait for an agent's next job")
+        .post("/v1/work/{lease}/beat", beat, "Say that the job is still worked on")
+        .post("/v1/work/{lease}/ready", ready, "Hand in a result, to act at T")
+        .post("/v1/work/{lease}/done", done, "Hand in a result")
+        .post("/v1/work/{lease}/fail", fail, "Give a job up")
 }
 
 /// A body is read and left aside: until then the server would not notice that the connection breaks.
@@ -31,7 +31,7 @@ async fn next(
     _: Working,
     headers: HeaderMap,
     Params(wait): Params<Wait>,
-    _body: axum::body::Bytes,
+    _body: aide::NoApi<axum::body::Bytes>,
 ) -> Result<Json<Option<Job>>, ApiError> {
     Ok(Json(state.member()?.attached.next(token(&headers), wait.duration()).await?))
 }

@@ -1,6 +1,7 @@
 //! What accounts say of themselves that others have to attest before it counts.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -8,7 +9,7 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, Region, TimeMs};
 
 /// What may be declared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Declaration {
     /// Where the account is; decides on discounts, premiums and priority.
@@ -18,7 +19,7 @@ pub enum Declaration {
 }
 
 /// A declaration that waits for attestations.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DeclarationRecord {
     /// What is said.
     pub what: Declaration,

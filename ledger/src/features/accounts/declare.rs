@@ -1,6 +1,7 @@
 //! Saying where one is, or how much of a node's energy is renewable; and attesting what others say.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Declaration, DeclarationRecord};
@@ -13,7 +14,7 @@ use crate::working::{Call, Stop, Working};
 
 /// Says something of the account itself, or of its node. A region counts for nothing, and a renewable share for what it was, until it
 /// is attested; a lower share counts at once, for nobody gains by it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Declare {
     pub what: Declaration,
     /// Hash of the document that shows it.
@@ -21,7 +22,7 @@ pub struct Declare {
 }
 
 /// A reviewer's or an oracle's word that what somebody declared is true. The `credit_reviewers`-th brings it in force.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Attest {
     /// Who declared it; not the account itself.
     pub account: AccountId,
@@ -31,7 +32,17 @@ pub struct Attest {
 
 /// An account said something of itself.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{what} {}", if *in_force { format!("of {account} is in force") } else { format!("declared of {account}, to be attested") })]
 pub struct Declared {
@@ -43,7 +54,17 @@ pub struct Declared {
 
 /// What an account said of itself was attested.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "{what} of {account} attested {}",

@@ -1,6 +1,7 @@
 //! New keys for old ones: of an account, of a host, of an agent. What carries the keys keeps its name; old keys keep no power.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::topology::{AgentRecord, NodeRecord, index};
@@ -11,7 +12,7 @@ use crate::types::{AccountId, AgentId, NodeId};
 use crate::working::{Call, Stop, Working};
 
 /// Replaces keys from the next transaction on. Always signed by the account's present keys.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RotateKey {
     /// Who signs for the account from now on; its identifier stays that of its first policy.
@@ -28,7 +29,17 @@ pub enum RotateKey {
 
 /// Other keys sign for an account.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{threshold} of {keys} new keys sign for {account} from now on")]
 pub struct AccountKeysRotated {
@@ -41,7 +52,17 @@ pub struct AccountKeysRotated {
 
 /// A host signs with another key.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("node {node} signs with {key} from now on")]
 pub struct HostKeyRotated {
@@ -51,7 +72,17 @@ pub struct HostKeyRotated {
 
 /// An agent signs with another key.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("agent {agent} signs with {key} from now on")]
 pub struct AgentKeyRotated {

@@ -1,6 +1,7 @@
 //! How well somebody's bids said what its work would emit.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::reputation::half_lives::HalfLives;
@@ -19,7 +20,7 @@ const MEMORY: u64 = 8;
 const GRAIN_UG: u128 = 10;
 
 /// One account's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CalibrationRecord {
     /// The mean of [`agreement_ppm`], the latest weighing most; within its bounds, as of `updated_at`.
     pub confidence_ppm: u32,

@@ -1,6 +1,7 @@
 //! Reverse auctions with sealed bids: the bidder with the lowest score gets the task, at the price it bid.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub const MAX_BIDS: usize = 64;
 pub const MIN_PHASE_MS: u64 = 1_000;
 
 /// Asks for bids on a task. Named by this transaction's id, as is the escrow that follows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OpenAuction {
     /// Names the task among its opener's; receipts repeat it.
     pub task: Hash,
@@ -40,7 +41,7 @@ pub struct OpenAuction {
 }
 
 /// Bids without saying what: only the hash. Answers with a bond, which is lost when the bid is not opened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SealBid {
     pub auction: Hash,
     /// See [`sealed_bid`].
@@ -48,7 +49,7 @@ pub struct SealBid {
 }
 
 /// Opens one's bid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OpenBid {
     pub auction: Hash,
     /// For the whole task; more than nothing.
@@ -68,7 +69,17 @@ pub fn sealed_bid(auction: &Hash, bidder: &AccountId, price: Uftns, carbon_ug: u
 
 /// An auction was opened.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("auction {auction} opened, {locked} set aside")]
 pub struct AuctionOpened {
@@ -79,7 +90,17 @@ pub struct AuctionOpened {
 
 /// A bid was sealed.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("bid on auction {auction} sealed with a bond of {bond}")]
 pub struct BidSealed {
@@ -90,7 +111,17 @@ pub struct BidSealed {
 
 /// A bid was opened.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("bid of {price} on auction {auction} opened")]
 pub struct BidOpened {

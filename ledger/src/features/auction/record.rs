@@ -1,6 +1,7 @@
 //! Reverse auctions with sealed bids.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
 
 /// A task looking for its worker. Becomes an escrow of the same name when somebody wins it.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AuctionRecord {
     /// Who asks and pays.
     pub opener: AccountId,
@@ -49,7 +50,7 @@ impl AuctionRecord {
 }
 
 /// One bid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct BidRecord {
     /// Hash of what is bid and a salt.
     pub sealed: Hash,
@@ -58,7 +59,7 @@ pub struct BidRecord {
 }
 
 /// What was bid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OpenedBid {
     /// For the whole task.
     pub price: Uftns,

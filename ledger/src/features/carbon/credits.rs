@@ -1,6 +1,7 @@
 //! Carbon credits: issued for attested savings, moved, retired for good.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{CreditRecord, CreditTotals, SavingRecord};
@@ -14,7 +15,7 @@ use crate::working::{Call, Stop, Working};
 pub const MAX_SAVING_UG: u64 = 1_000_000_000_000_000;
 
 /// Claims a saving against a registered baseline. Reviewers attest it before anything is issued.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimSaving {
     /// Names the receipt and its baseline; used once on the whole ledger.
     pub evidence: Hash,
@@ -25,14 +26,14 @@ pub struct ClaimSaving {
 }
 
 /// A reviewer's word that a claimed saving is real. The last one needed issues the credits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AttestSaving {
     /// Of the claim.
     pub evidence: Hash,
 }
 
 /// Gives credits to another account.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TransferCredits {
     /// Who receives; not the account itself.
     pub to: AccountId,
@@ -41,7 +42,7 @@ pub struct TransferCredits {
 }
 
 /// Retires credits: nobody can use them again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RetireCredits {
     /// Micrograms, more than nothing.
     pub amount_ug: u64,
@@ -49,7 +50,17 @@ pub struct RetireCredits {
 
 /// A saving was claimed.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("saving of {} claimed by {evidence}", CarbonMass(*saved_ug))]
 pub struct SavingClaimed {
@@ -59,7 +70,17 @@ pub struct SavingClaimed {
 
 /// A saving was attested.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "saving {evidence} attested{}",
@@ -75,7 +96,17 @@ pub struct SavingAttested {
 
 /// Credits moved.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{} of credits given to {to}", CarbonMass(*amount_ug))]
 pub struct CreditsTransferred {
@@ -85,7 +116,17 @@ pub struct CreditsTransferred {
 
 /// Credits were retired.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{} of credits retired, {} by this account so far", CarbonMass(*amount_ug), CarbonMass(*retired_ug))]
 pub struct CreditsRetired {

@@ -1,5 +1,6 @@
 //! Which intensity holds for a region, and on whose word.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::parameters::Parameter;
@@ -8,7 +9,7 @@ use crate::state::{StateError, StateRead};
 use crate::types::{Region, TimeMs};
 
 /// On what an intensity rests, best first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "basis", rename_all = "snake_case")]
 pub enum IntensityBasis {
     /// The median of oracles, fresh.
@@ -25,7 +26,7 @@ pub enum IntensityBasis {
 }
 
 /// The intensity of a region's grid and where it comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IntensityInForce {
     pub region: Region,
     /// Milligrams of CO2e a kilowatt-hour.

@@ -1,6 +1,7 @@
 //! Carbon on the ledger: reported intensities, savings, credits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -66,7 +67,9 @@ impl CreditRecord {
 }
 
 /// All credits. Issued = held + retired.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct CreditTotals {
     /// Ever.
     pub issued_ug: u64,
@@ -82,7 +85,7 @@ impl CreditTotals {
 }
 
 /// A saving somebody claims; its evidence counts once, whatever becomes of it.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SavingRecord {
     /// Who claims.
     pub account: AccountId,

@@ -2,6 +2,7 @@
 //!
 //! A report is a plain sum, so that reports of successive stretches of blocks add up to that of the whole.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::types::{AccountId, AgentClass, AgentId, EscrowId, NodeId, Region, Sec
 const HOUR_MS: u64 = 3_600_000;
 
 /// What paid parts are told apart by.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct UseKey {
     /// Beginning of the hour of block time in which it was paid.
     pub hour: TimeMs,
@@ -44,7 +45,7 @@ pub struct UseKey {
 }
 
 /// Sums over paid parts. A sum that does not fit stays at the most there is.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Use {
     /// Parts.
     pub parts: u64,
@@ -85,7 +86,7 @@ pub struct Use {
 }
 
 /// A line of a report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UseRow {
     /// Of what.
     #[serde(flatten)]
@@ -96,7 +97,7 @@ pub struct UseRow {
 }
 
 /// What oracles brought in force in an hour; the last one of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IntensityPoint {
     /// Beginning of the hour.
     pub hour: TimeMs,

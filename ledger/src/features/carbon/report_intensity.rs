@@ -1,6 +1,7 @@
 //! Grid intensities by the median of oracles.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{IntensityRecord, IntensityWord};
@@ -26,7 +27,7 @@ pub const fn least_believed(in_force_mg_per_kwh: u64) -> u64 {
 }
 
 /// One oracle's word on a region's grid. It counts until the oracle says otherwise or it is stale.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReportIntensity {
     pub region: Region,
     /// Milligrams of CO2e a kilowatt-hour, at most [`MAX_INTENSITY_MG_PER_KWH`].
@@ -35,7 +36,17 @@ pub struct ReportIntensity {
 
 /// An oracle's word was counted.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{words} fresh reports for {region}, {in_force} mg/kWh in force")]
 pub struct IntensityReported {

@@ -1,13 +1,16 @@
 //! What a worker owes in retired credits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::state::keyspace::key;
 use crate::types::AccountId;
 
 /// One worker's duty to retire credits, in micrograms of CO2e.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct RetirementRecord {
     /// The period it was last brought to: block time / `retirement_period_ms`.
     pub period: u64,

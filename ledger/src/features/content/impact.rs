@@ -1,6 +1,7 @@
 //! How much a content has been used lately.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What one use, download or citation counts.
@@ -24,7 +25,9 @@ pub enum ImpactKind {
 }
 
 /// Uses, downloads and citations, each period a little less of what was before.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct Impact {
     /// Of uses, as of that period.
     pub uses: u64,

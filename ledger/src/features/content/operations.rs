@@ -1,6 +1,7 @@
 //! Content for sale, with royalties up its provenance.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -22,7 +23,7 @@ pub const MAX_REACHED: usize = 16;
 const ALL_PPM: u64 = 1_000_000;
 
 /// Registers content once. Parents are registered before it, so provenance has no circles.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RegisterContent {
     pub content: Hash,
     /// 1 to [`MAX_OWNERS`], each once, the sender among them; shares above nothing, together a million ppm.
@@ -36,7 +37,7 @@ pub struct RegisterContent {
 }
 
 /// Pays for one use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct BuyUse {
     pub content: Hash,
     /// The most the buyer pays; refused when it costs more.
@@ -44,7 +45,7 @@ pub struct BuyUse {
 }
 
 /// Rates content, once, by whoever paid for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RateContent {
     pub content: Hash,
     /// 1 to 5.
@@ -53,7 +54,17 @@ pub struct RateContent {
 
 /// Content was registered.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("content {content} registered at level {depth} of its provenance")]
 pub struct ContentRegistered {
@@ -64,7 +75,17 @@ pub struct ContentRegistered {
 
 /// A use was paid.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("a use of content {content} paid with {price}, {reached} contents earned by it")]
 pub struct UseBought {
@@ -77,7 +98,17 @@ pub struct UseBought {
 
 /// Content was rated.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("content {content} rated with {stars} of 5")]
 pub struct ContentRated {

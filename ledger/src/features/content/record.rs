@@ -1,6 +1,7 @@
 //! Content: who owns it, what it was made from, what it earned.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Impact;
@@ -8,7 +9,7 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, Uftns};
 
 /// Something with a content hash: a model, a data set, a paper.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ContentRecord {
     /// Owners with their shares in ppm; together a million.
     pub owners: Vec<ContentShare>,
@@ -58,7 +59,7 @@ impl ContentRecord {
 }
 
 /// An owner's share.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ContentShare {
     pub owner: AccountId,
     /// Parts per million.
@@ -66,7 +67,7 @@ pub struct ContentShare {
 }
 
 /// A parent's royalty.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ContentParent {
     pub content: Hash,
     /// Parts per million of what its child earns.

@@ -2,6 +2,7 @@
 //! the provenance.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::operations::{Earned, content, count_use, pay_royalties};
@@ -11,7 +12,7 @@ use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{Call, Stop, Working};
 
 /// Pays out what content earned in tasks since it was last collected. Anybody may ask for it; its owners and parents are paid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CollectRoyalties {
     pub content: Hash,
 }
@@ -44,7 +45,17 @@ pub(crate) fn worked(working: &mut Working<'_>, module: &Hash, user: &AccountId,
 
 /// What content earned in tasks was paid out.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{amount} of royalties that {uses} parts of tasks paid for content {content} went to {reached} contents")]
 pub struct RoyaltiesCollected {

@@ -1,6 +1,7 @@
 //! Climate emergencies: declared and lifted by several oracles or guardians, over by themselves.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{EmergencyKind, EmergencyRecord, EmergencySignal};
@@ -22,7 +23,7 @@ pub const MAX_KINDS: usize = 8;
 
 /// One word that there is an emergency of a kind in a region, or that it is over. Enough of them on the same kind within an hour make
 /// it so.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignalEmergency {
     pub region: Region,
     /// Such as `flood`, 1 to [`MAX_KIND_BYTES`].
@@ -33,7 +34,17 @@ pub struct SignalEmergency {
 
 /// A signal on an emergency was counted.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{}", match until {
     Some(until) => format!("emergency in {region} until {until}"),

@@ -2,6 +2,7 @@
 //! ledger sees by itself is paid by [`crate::execute`]; no money comes into being in any other way, but for the genesis.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Contribution, ContributionRecord, EmissionRecord};
@@ -13,7 +14,7 @@ use crate::types::{AccountId, Hash, Uftns, period_of};
 use crate::working::{Call, Stop, Working};
 
 /// Claims payment for a contribution. Reviewers attest it before anything is paid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimContribution {
     /// Of what kind; none that the ledger sees by itself.
     pub kind: Contribution,
@@ -24,7 +25,7 @@ pub struct ClaimContribution {
 }
 
 /// A reviewer's word that a contribution is worth what is asked. The last one needed pays it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AttestContribution {
     /// Of the claim.
     pub evidence: Hash,
@@ -32,7 +33,17 @@ pub struct AttestContribution {
 
 /// A contribution was claimed.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{amount} claimed for a contribution of {kind}, {evidence}")]
 pub struct ContributionClaimed {
@@ -44,7 +55,17 @@ pub struct ContributionClaimed {
 
 /// A contribution was attested.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("contribution {evidence} attested by {attestations}, {paid} paid")]
 pub struct ContributionAttested {

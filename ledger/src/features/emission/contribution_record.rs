@@ -1,6 +1,7 @@
 //! Contributions and the emission that pays them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -27,7 +28,7 @@ pub enum Contribution {
 }
 
 /// A contribution somebody claims; its evidence counts once, whatever becomes of it.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ContributionRecord {
     /// Who claims.
     pub account: AccountId,
@@ -156,4 +157,4 @@ impl FromStr for Contribution {
     }
 }
 
-serde_as_text!(Contribution);
+serde_as_text!(Contribution, "enum": Self::ALL);

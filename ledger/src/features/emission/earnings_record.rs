@@ -1,13 +1,16 @@
 //! What the ledger itself paid an account.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::state::keyspace::key;
 use crate::types::{AccountId, TimeMs, Uftns};
 
 /// What an account was paid out of the emission for what nobody had to attest, ever.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct EarningsRecord {
     /// For seats it held.
     pub validating: Uftns,

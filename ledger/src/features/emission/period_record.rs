@@ -1,6 +1,7 @@
 //! What a period brings for what the ledger sees by itself: validators in their seats, and hosts whose work others paid for.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Contribution;
@@ -18,7 +19,9 @@ pub const PERIODS_KEPT: u64 = 90;
 const PARTS_OF_GAIN: u64 = 2;
 
 /// A period as far as it tells what validators and hosts are paid for it. It changes no more once the period is over.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct PeriodRecord {
     /// The emission of all kinds, as voted when the period began.
     pub emission: Uftns,

@@ -1,6 +1,7 @@
 //! Ending an escrow before its deadline.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::own::own_open_escrow;
@@ -15,14 +16,24 @@ use crate::working::{Call, Stop, Working};
 
 /// The opener wants no more of a task done. What is not paid comes back with the next block; where a host could still claim a part, it first
 /// has as long to do so as the opener would have to dispute it. Orders and auctions bind both sides until their deadline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowCancel {
     pub escrow: EscrowId,
 }
 
 /// An escrow ends early.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("escrow {escrow} cancelled, what is not paid comes back at {ends}")]
 pub struct EscrowCancelled {

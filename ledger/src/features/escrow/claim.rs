@@ -2,6 +2,7 @@
 //! by three reviewers drawn by lot.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::own::own_escrow;
@@ -31,7 +32,7 @@ const FROZEN_RETRY_MS: u64 = 1_000;
 const MAX_CLAIMS: usize = crate::features::escrow::MAX_PARTS as usize;
 
 /// The host of a finished part asks for its payment. Answers with a bond as host of at least the part's price / audit rate.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimPart {
     pub escrow: EscrowId,
     /// What was done, by whom, at what cost in energy and carbon.
@@ -39,14 +40,14 @@ pub struct ClaimPart {
 }
 
 /// The opener disputes a claim within its window and answers with a bond.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DisputeClaim {
     pub escrow: EscrowId,
     pub part: u32,
 }
 
 /// One of the panel rules on a disputed claim.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RuleClaim {
     pub escrow: EscrowId,
     pub part: u32,
@@ -56,7 +57,17 @@ pub struct RuleClaim {
 
 /// A part was claimed.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("part {part} of escrow {escrow} claimed, paid at {ends} unless disputed")]
 pub struct PartClaimed {
@@ -68,7 +79,17 @@ pub struct PartClaimed {
 
 /// A claim was disputed.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("claim on part {part} of escrow {escrow} disputed with a bond of {bond}")]
 pub struct ClaimDisputed {
@@ -80,7 +101,17 @@ pub struct ClaimDisputed {
 
 /// One of a panel ruled.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "ruled on part {part} of escrow {escrow} for the {}{}",

@@ -1,6 +1,7 @@
 //! Claims of workers on parts that their requester has not accepted.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::TaskReport;
@@ -8,7 +9,7 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, Hash, TimeMs, Uftns};
 
 /// A claim from its filing to its end.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRecord {
     /// Who is paid when it stands.
     pub worker: AccountId,
@@ -45,7 +46,7 @@ impl ClaimRecord {
 }
 
 /// What is claimed to be done.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Claimed {
     /// A part of a task, as host and agent signed.
@@ -66,7 +67,7 @@ impl Claimed {
 }
 
 /// Where a claim stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ClaimStatus {
     /// May be disputed.

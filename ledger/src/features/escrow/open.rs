@@ -1,6 +1,7 @@
 //! Locking the payment of a task.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::reserve::check_reserve;
@@ -15,7 +16,7 @@ use crate::types::{Capabilities, EscrowId, Hash, TimeMs, Uftns};
 use crate::working::{Call, Stop, Working};
 
 /// Locks `parts` times (`amount_per_part` + `reserve_per_part`). The escrow is named by this transaction's id.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowOpen {
     /// Names the task among its opener's; receipts repeat it.
     pub task: Hash,
@@ -36,7 +37,17 @@ pub struct EscrowOpen {
 
 /// Money was locked.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{locked} locked in escrow {escrow}")]
 pub struct EscrowOpened {

@@ -1,6 +1,7 @@
 //! Escrows.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::pricing::ChargeTerms;
@@ -15,7 +16,7 @@ pub const MAX_PARTS: u32 = 4_096;
 pub const MAX_ESCROW_MS: u64 = 365 * 24 * 3_600 * 1_000;
 
 /// Money locked for a task.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Escrow {
     /// Who pays and accepts.
     pub opener: AccountId,
@@ -52,7 +53,7 @@ impl Escrow {
 }
 
 /// Where an escrow stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EscrowStatus {
     /// Parts remain.

@@ -1,6 +1,7 @@
 //! Paying one part of a task.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::own::own_escrow;
@@ -24,7 +25,7 @@ use crate::types::{AccountId, Capabilities, ClusterId, EscrowId, Hash, Scope, Uf
 use crate::working::{Call, Stop, Working};
 
 /// The opener accepts one part: its worker is paid, its carbon charged, the rest returned.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowRelease {
     pub escrow: EscrowId,
     /// What was done, by whom, at what cost in energy and carbon.
@@ -33,7 +34,17 @@ pub struct EscrowRelease {
 
 /// A part was paid.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "part {part} paid: {} to {worker}, {} for carbon, {}{} in all, {returned} returned",

@@ -1,6 +1,7 @@
 //! Receipts of work.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
@@ -13,7 +14,18 @@ pub const FUEL_PER_UNIT: u64 = 1_000_000;
 
 /// Where the energy figure comes from, best first.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum EnergyMethod {
@@ -26,7 +38,7 @@ pub enum EnergyMethod {
 }
 
 /// What a host and its agent state about one part of a task; both sign these bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TaskReport {
     /// The task, as the escrow names it.
     pub task: Hash,
@@ -63,7 +75,7 @@ pub struct TaskReport {
 }
 
 /// A report with both signatures.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TaskReceipt {
     /// What is stated.
     pub report: TaskReport,

@@ -1,6 +1,7 @@
 //! Freezes and thaws: signed by operators, effective when received, recorded on the ledger.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::FreezeRecord;
@@ -19,7 +20,7 @@ pub const MAX_FREEZE_MS: u64 = 72 * 3_600 * 1_000;
 pub const DEFAULT_FREEZE_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Stops a part of the mesh until a time.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Freeze {
     /// What stops.
     pub scope: Scope,
@@ -30,7 +31,7 @@ pub struct Freeze {
 }
 
 /// Lifts the freeze of exactly this scope.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Thaw {
     /// As it was frozen.
     pub scope: Scope,
@@ -40,7 +41,17 @@ pub struct Thaw {
 
 /// A scope was frozen.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{scope} frozen until {until}")]
 pub struct Frozen {
@@ -51,7 +62,17 @@ pub struct Frozen {
 
 /// A scope was thawed.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{scope} thawed")]
 pub struct Thawed {

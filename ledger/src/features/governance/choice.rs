@@ -43,4 +43,4 @@ impl std::str::FromStr for Choice {
     }
 }
 
-serde_as_text!(Choice);
+serde_as_text!(Choice, "enum": [Self::Yes, Self::No, Self::Abstain, Self::NoWithVeto]);

@@ -1,6 +1,7 @@
 //! Offices: who may attest, report, rule and warn.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use std::fmt;
 use std::str::FromStr;
 
@@ -25,7 +26,18 @@ pub enum Office {
 }
 
 /// A term in an office.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    serde::Serialize,
+    serde::Deserialize,
+    JsonSchema,
+)]
 pub struct OfficeRecord {
     pub since: TimeMs,
     /// Its end; from then on the office is not held.
@@ -71,4 +83,4 @@ impl FromStr for Office {
     }
 }
 
-serde_as_text!(Office);
+serde_as_text!(Office, "enum": [Self::Oracle, Self::Reviewer, Self::Guardian]);

@@ -1,6 +1,7 @@
 //! What proposals change.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Office;
@@ -14,7 +15,7 @@ pub const MAX_CHANGES: usize = 16;
 pub const MAX_TITLE_BYTES: usize = 200;
 
 /// Kinds of proposals; variants are only ever appended.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProposalKind {
     /// Sets parameters: 1 to [`MAX_CHANGES`], each once.
@@ -28,7 +29,7 @@ pub enum ProposalKind {
 }
 
 /// Who is to validate, or no longer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SeatChange {
     pub node: NodeId,
     /// The key its headers and votes are signed with from then on; `None` takes the seat.
@@ -36,7 +37,7 @@ pub struct SeatChange {
 }
 
 /// Who is to hold an office, or no longer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OfficeChange {
     pub office: Office,
     pub account: AccountId,
@@ -45,7 +46,7 @@ pub struct OfficeChange {
 }
 
 /// Credits that another registry has retired in favour of this ledger.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CreditImport {
     /// Who receives them.
     pub to: AccountId,
@@ -56,7 +57,7 @@ pub struct CreditImport {
 }
 
 /// One parameter's new value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ParameterChange {
     pub parameter: Parameter,
     /// Within its bounds.

@@ -1,6 +1,7 @@
 //! Opening a proposal.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Tally};
@@ -17,7 +18,7 @@ pub const MAX_OPEN: usize = 20;
 pub const MAX_OPEN_PER_ACCOUNT: usize = 3;
 
 /// Opens a vote; its deposit comes back unless it is vetoed.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Propose {
     /// What the proposal is called, at most [`MAX_TITLE_BYTES`](crate::features::governance::MAX_TITLE_BYTES).
     pub title: String,
@@ -27,7 +28,17 @@ pub struct Propose {
 
 /// A vote was opened.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("proposal {proposal} opened, counted at {voting_ends}")]
 pub struct Proposed {

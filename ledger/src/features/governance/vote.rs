@@ -1,6 +1,7 @@
 //! Voting on a proposal.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Choice, Proposal, ProposalStatus, VoteRecord};
@@ -9,7 +10,7 @@ use crate::types::{ProposalId, Uftns};
 use crate::working::{Call, Stop, Working};
 
 /// Votes on a proposal; a later vote of the same account replaces it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Vote {
     pub proposal: ProposalId,
     pub choice: Choice,
@@ -17,7 +18,17 @@ pub struct Vote {
 
 /// A vote was counted in.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("vote on proposal {proposal} counted with {weight}")]
 pub struct Voted {

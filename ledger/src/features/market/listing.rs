@@ -1,6 +1,7 @@
 //! Offers at a fixed price: listed, changed, withdrawn by their seller; looked at by reviewers.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ pub const MAX_LISTINGS: u32 = 64;
 const STANDING: &[u8] = b"cS";
 
 /// Offers something. Named by this transaction's id.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CreateListing {
     pub kind: ListingKind,
     /// At what terms.
@@ -36,7 +37,7 @@ pub struct CreateListing {
 }
 
 /// Offers the same at other terms. Orders that were made keep theirs. Other content is unreviewed again.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeListing {
     pub listing: Hash,
     /// From now on.
@@ -44,13 +45,13 @@ pub struct ChangeListing {
 }
 
 /// Ends an offer. Orders that were made go on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct WithdrawListing {
     pub listing: Hash,
 }
 
 /// A reviewer's word on the safety of an offer. Enough that say the same put it in force.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReviewListing {
     pub listing: Hash,
     /// What the reviewer found.
@@ -59,7 +60,17 @@ pub struct ReviewListing {
 
 /// Something was offered on the market, or is at other terms.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("listing {listing} stands at {price} until {until}")]
 pub struct Listed {
@@ -72,7 +83,17 @@ pub struct Listed {
 
 /// An offer was withdrawn.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("listing {listing} withdrawn, {open_orders} orders of it go on")]
 pub struct ListingWithdrawn {
@@ -83,7 +104,17 @@ pub struct ListingWithdrawn {
 
 /// A reviewer spoke on the safety of an offer.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("listing {listing} counts as {safety}, {words} reviewers said the same as this one")]
 pub struct ListingReviewed {

@@ -1,6 +1,7 @@
 //! What is offered on the market at a fixed price.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +11,7 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, AgentId, Capabilities, Hash, Region, TimeMs, Uftns, serde_as_text};
 
 /// What a seller says of its offer.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ListingTerms {
     /// One line, 1 to [`MAX_LISTING_TITLE_BYTES`](crate::features::market::listing::MAX_LISTING_TITLE_BYTES).
     pub title: String,
@@ -31,7 +32,7 @@ pub struct ListingTerms {
 }
 
 /// What is offered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ListingKind {
     /// A model: registered content of the seller's.
@@ -122,7 +123,7 @@ macro_rules! words {
                 }
             }
         }
-        serde_as_text!($kind);
+        serde_as_text!($kind, "enum": [$($name),*]);
     };
 }
 
@@ -132,7 +133,7 @@ words!(Safety, "safety", "unreviewed, reviewed, unsafe",
     Unreviewed => "unreviewed", Reviewed => "reviewed", Unsafe => "unsafe");
 
 /// An offer from its first day on. It stays on record when it is over, for whoever rates what was ordered.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ListingRecord {
     /// Who sells.
     pub seller: AccountId,

@@ -2,6 +2,7 @@
 //! to the seller and at the price that was listed. Content is paid when the buyer accepts it, or by a claim that nobody disputes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::listing::listing;
@@ -25,7 +26,7 @@ use crate::working::{Call, Stop, Working};
 pub const MAX_OPEN_ORDERS: u32 = 256;
 
 /// Orders what is listed and locks its price. The order and its escrow are named by this transaction's id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct PlaceOrder {
     pub listing: Hash,
     /// The most that is paid for one use or one part; refused when it costs more.
@@ -37,7 +38,7 @@ pub struct PlaceOrder {
 }
 
 /// Work to be done at a listed price.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OrderedWork {
     /// Names the task among its opener's; receipts repeat it.
     pub task: Hash,
@@ -50,19 +51,19 @@ pub struct OrderedWork {
 }
 
 /// The seller says that content was handed over and asks for its price. Answers with a bond, as for every claim.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimDelivery {
     pub order: EscrowId,
 }
 
 /// The buyer has the content, and pays it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AcceptDelivery {
     pub order: EscrowId,
 }
 
 /// Rates an order, once, by whoever paid for it; moves the seller's reputation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RateOrder {
     pub order: EscrowId,
     /// 1 to 5.
@@ -71,7 +72,17 @@ pub struct RateOrder {
 
 /// Something listed was ordered.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{locked} locked in escrow {order} for listing {listing} of {seller}")]
 pub struct Ordered {
@@ -86,7 +97,17 @@ pub struct Ordered {
 
 /// A buyer accepted content.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("delivery of order {order} accepted, {price} paid, {fee} of it to the market")]
 pub struct DeliveryAccepted {
@@ -99,7 +120,17 @@ pub struct DeliveryAccepted {
 
 /// An order was rated.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("order {order} of {seller} rated with {stars} of 5")]
 pub struct OrderRated {

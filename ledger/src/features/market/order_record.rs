@@ -1,6 +1,7 @@
 //! Orders of what is listed. The money is in the escrow of the same name.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::ListingKind;
@@ -8,7 +9,7 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, Hash};
 
 /// One order, at the terms that held when it was made.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OrderRecord {
     /// What was ordered.
     pub listing: Hash,

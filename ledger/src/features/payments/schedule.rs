@@ -1,6 +1,7 @@
 //! Payments at later times, whose money is set aside at once.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::ScheduleRecord;
@@ -21,7 +22,7 @@ pub const MAX_SCHEDULE_MS: u64 = 2 * 365 * 24 * 3_600 * 1_000;
 const FROZEN_RETRY_MS: u64 = 1_000;
 
 /// Sets aside `times` x `amount` and pays it out at its times. Named by this transaction's id.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Schedule {
     /// Who receives; not the account itself.
     pub to: AccountId,
@@ -38,14 +39,24 @@ pub struct Schedule {
 }
 
 /// Calls off what is still to come and takes the money back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Unschedule {
     pub schedule: Hash,
 }
 
 /// Payments were set aside.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{locked} set aside for schedule {schedule}")]
 pub struct Scheduled {
@@ -56,7 +67,17 @@ pub struct Scheduled {
 
 /// Payments were called off.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("schedule {schedule} called off, {returned} returned")]
 pub struct Unscheduled {

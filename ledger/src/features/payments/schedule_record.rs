@@ -1,13 +1,14 @@
 //! Scheduled transfers.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
 
 /// Payments to come; their money is set aside.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleRecord {
     /// Who pays, and may call it off.
     pub from: AccountId,

@@ -1,6 +1,7 @@
 //! Payments.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::rejection::{Rejection, within};
@@ -13,7 +14,7 @@ pub const MAX_MEMO_BYTES: usize = 128;
 pub const MAX_TRANSFERS: usize = 1_000;
 
 /// Pays one account.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Transfer {
     /// Who receives; created when it does not exist.
     pub to: AccountId,
@@ -24,7 +25,7 @@ pub struct Transfer {
 }
 
 /// One payment of a batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TransferItem {
     /// Who receives.
     pub to: AccountId,
@@ -33,7 +34,7 @@ pub struct TransferItem {
 }
 
 /// Pays several accounts, all or nothing.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct BatchTransfer {
     /// 1 to [`MAX_TRANSFERS`], in order.
     pub transfers: Vec<TransferItem>,
@@ -41,7 +42,17 @@ pub struct BatchTransfer {
 
 /// Money moved.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{amount} transferred{}", if *transfers == 1 { String::new() } else { format!(" to {transfers} receivers") })]
 pub struct Transferred {

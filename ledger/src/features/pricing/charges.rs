@@ -1,6 +1,7 @@
 //! What is set aside beside the price of a part, so that whatever it may be charged is paid in full.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::content::{ContentRecord, most_royalty_ppm};
@@ -11,7 +12,9 @@ use crate::types::Uftns;
 const PPM: u128 = 1_000_000;
 
 /// What a task's charges are counted with: as in force when its money was set aside, whatever is voted later.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct ChargeTerms {
     /// Price of a gram of CO2e, in uFTNS.
     pub carbon_price: u64,

@@ -1,6 +1,7 @@
 //! The true price of a task: base + carbon + premium - discount - green, and the royalty of what it runs on top.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::ChargeTerms;
@@ -41,7 +42,9 @@ pub struct PriceInput {
 }
 
 /// How a price comes about.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct Price {
     /// To the worker, but for `fee` and `withheld`.
     pub base: Uftns,

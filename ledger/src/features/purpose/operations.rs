@@ -1,6 +1,7 @@
 //! What a task is for: declared by its requester, corrected by reviewers.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Purpose, PurposeRecord};
@@ -14,7 +15,7 @@ use crate::types::{AccountId, EscrowId, Uftns};
 use crate::working::{Call, Stop, Working};
 
 /// Declares what a task is for, once. Without it, general research.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DeclarePurpose {
     pub escrow: EscrowId,
     pub purpose: Purpose,
@@ -22,7 +23,7 @@ pub struct DeclarePurpose {
 
 /// A reviewer's word that a declared purpose is false. Enough of them for the same purpose replace it; one that had put the task too
 /// high costs its requester.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReclassifyPurpose {
     pub escrow: EscrowId,
     /// What it is for in truth.
@@ -31,7 +32,17 @@ pub struct ReclassifyPurpose {
 
 /// A purpose was declared, or is said to be another.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("task of escrow {escrow} counts as {purpose}")]
 pub struct PurposeSet {
@@ -42,7 +53,17 @@ pub struct PurposeSet {
 
 /// Reviewers found a declared purpose too high.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "task of escrow {escrow} counts as {purpose}; {account} pays {difference} for the difference and {penalty} on top"

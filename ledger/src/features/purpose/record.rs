@@ -1,6 +1,7 @@
 //! What tasks are for.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -107,10 +108,10 @@ impl FromStr for Purpose {
     }
 }
 
-serde_as_text!(Purpose);
+serde_as_text!(Purpose, "enum": Self::ALL);
 
 /// What a task is for.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct PurposeRecord {
     /// By its requester.
     pub declared: crate::features::purpose::Purpose,

@@ -1,6 +1,7 @@
 //! What a declared emergency lends to disaster response: quota set aside for the least urgent tasks.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{QuotaDraw, TakenQuota, moved, set_reserved};
@@ -23,7 +24,7 @@ pub const MAX_DRAWS: usize = 256;
 
 /// Draws quota for a task of disaster response in the region of an emergency: from proof-of-work first, then from luxury. It goes
 /// back when the emergency or the task ends, or when reviewers say that the task is for something else.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DrawQuota {
     pub escrow: EscrowId,
     /// Units, more than nothing; fewer when there are no more.
@@ -32,7 +33,17 @@ pub struct DrawQuota {
 
 /// Quota was drawn for a task in an emergency.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{units} units of quota of {tasks} less urgent tasks lent to escrow {escrow} until {until}")]
 pub struct QuotaDrawn {

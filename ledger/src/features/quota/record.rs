@@ -1,6 +1,7 @@
 //! Quota: units of work that cost their holder no more than the voted price, by capability and period.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -8,7 +9,9 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Capabilities, EscrowId, Hash, Region, TimeMs, Uftns};
 
 /// What one account has of one capability.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct QuotaRecord {
     /// Its own, units a period: brought by its agents or bought.
     pub allocated: u64,
@@ -91,7 +94,7 @@ impl QuotaRecord {
 }
 
 /// Quota on offer, or lent by one. A sale is over once it is taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaOffer {
     pub owner: AccountId,
     pub capability: Capabilities,
@@ -115,7 +118,7 @@ impl QuotaOffer {
 }
 
 /// A loan that runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaLoan {
     /// Who has it.
     pub borrower: AccountId,
@@ -124,7 +127,7 @@ pub struct QuotaLoan {
 }
 
 /// What an emergency took for one task.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaDraw {
     /// Where the emergency is.
     pub region: Region,
@@ -145,7 +148,7 @@ impl QuotaDraw {
 }
 
 /// What was taken from one task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TakenQuota {
     /// Whose quota.
     pub owner: AccountId,

@@ -1,6 +1,7 @@
 //! Quota set aside for a task.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::escrow::own::own_open_escrow;
@@ -15,7 +16,7 @@ pub const MAX_RESERVED: usize = 16;
 
 /// Sets quota aside for a task: so many units of it cost no more than the voted price. Replaces what was set aside for it before;
 /// what it does not use is free again when it ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReserveQuota {
     pub escrow: EscrowId,
     /// Units; nothing to set free what it has.
@@ -24,7 +25,17 @@ pub struct ReserveQuota {
 
 /// Quota was set aside for a task.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{units} units of quota set aside for escrow {escrow}, {free} still free")]
 pub struct QuotaReserved {

@@ -1,6 +1,7 @@
 //! Quota lent for a time or sold for good.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{QuotaLoan, QuotaOffer, moved};
@@ -18,7 +19,7 @@ pub const MAX_OFFERS: u32 = 32;
 pub const MAX_LOAN_PERIODS: u32 = 366;
 
 /// Offers quota of one's own; it is set aside meanwhile. Named by this transaction's id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OfferQuota {
     /// One capability.
     pub capability: Capabilities,
@@ -31,13 +32,13 @@ pub struct OfferQuota {
 }
 
 /// Takes an offer as it stands and pays for it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TakeQuota {
     pub offer: Hash,
 }
 
 /// Calls off an offer that nobody took.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct WithdrawQuota {
     pub offer: Hash,
 }
@@ -59,7 +60,17 @@ fn offer(working: &Working<'_>, id: &Hash) -> Result<QuotaOffer, Stop> {
 
 /// Quota was offered.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{units} units of quota offered as {offer}")]
 pub struct QuotaOffered {
@@ -71,7 +82,17 @@ pub struct QuotaOffered {
 
 /// Quota was lent or sold.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "{units} units of quota {} for {price}, offer {offer}",
@@ -89,7 +110,17 @@ pub struct QuotaTaken {
 
 /// An offer of quota was called off.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("offer {offer} of {units} units of quota called off")]
 pub struct QuotaWithdrawn {

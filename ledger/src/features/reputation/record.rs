@@ -1,6 +1,7 @@
 //! Reputation: what somebody's receipts and rulings say.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::half_lives::HalfLives;
@@ -13,7 +14,7 @@ pub const REPUTATION_MAX: u32 = 1_000;
 pub const REPUTATION_START: u32 = 500;
 
 /// One account's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReputationRecord {
     /// 0 to [`REPUTATION_MAX`], as of `updated_at`.
     pub score: u32,

@@ -1,6 +1,7 @@
 //! Bonding and unbonding.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{BondRecord, StakeRole, Unbonding};
@@ -15,7 +16,7 @@ use crate::working::{Call, Stop, Working};
 pub const MAX_UNBONDING: usize = 16;
 
 /// Sets free money aside to answer for a duty.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Bond {
     /// What it answers for.
     pub duty: StakeRole,
@@ -24,7 +25,7 @@ pub struct Bond {
 }
 
 /// Begins to take bonded money back; it is free after the unbonding time and answers until then.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Unbond {
     /// What it answers for.
     pub duty: StakeRole,
@@ -34,7 +35,17 @@ pub struct Unbond {
 
 /// Money answers for a duty.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{bonded} bonded as {duty}")]
 pub struct Bonded {
@@ -45,7 +56,17 @@ pub struct Bonded {
 
 /// Bonded money was asked back.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("{amount} come free at {until} and answer as {duty} until then")]
 pub struct UnbondingBegan {

@@ -1,6 +1,7 @@
 //! What accounts answer with for what they do.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +22,9 @@ pub enum StakeRole {
 }
 
 /// Everything an account has bonded; together its stake.
-#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct BondRecord {
     /// Bonded, by duty.
     pub bonded: BTreeMap<StakeRole, Uftns>,
@@ -41,7 +44,7 @@ impl BondRecord {
 }
 
 /// A part on its way out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Unbonding {
     /// What it answered for.
     pub duty: StakeRole,
@@ -102,4 +105,4 @@ impl FromStr for StakeRole {
     }
 }
 
-serde_as_text!(StakeRole);
+serde_as_text!(StakeRole, "enum": [Self::Validator, Self::Host, Self::Reviewer]);

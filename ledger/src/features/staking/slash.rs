@@ -1,6 +1,7 @@
 //! Penalties on proof.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{BondRecord, StakeRole};
@@ -18,7 +19,7 @@ const OFFENCES: &[u8] = b"cy";
 
 /// Two votes of one validator at one height, or two headers of one proposer at one height in one term, that say different things:
 /// nobody who keeps a sign-log can have signed both. Counts while the epoch they are of runs, and for as long after it as bonds answer.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ProveEquivocation(
     /// What is shown. Boxed: every operation would be as large.
     pub Box<Equivocation>,
@@ -26,7 +27,17 @@ pub struct ProveEquivocation(
 
 /// A proven offence was punished.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "{account} locked out until {jailed_until}; {amount} taken from its bond, {reward} of it as a reward, the rest burned"

@@ -1,6 +1,7 @@
 //! Where a node is reached, when that changes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{NodeRecord, index, registration, service, sponsorship};
@@ -9,7 +10,7 @@ use crate::types::{NodeId, period_of};
 use crate::working::{Call, Stop, Working};
 
 /// Says where the account's node is to be dialled from now on.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeAddresses {
     /// In place of all that were known, within the same limits as when it registered; none behind a router.
     pub addresses: Vec<String>,
@@ -17,7 +18,17 @@ pub struct ChangeAddresses {
 
 /// A node is reached elsewhere.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("node {node} is reached at other addresses from now on")]
 pub struct AddressesChanged {

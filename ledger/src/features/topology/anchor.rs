@@ -1,6 +1,7 @@
 //! Anchoring a sector's registry and logs.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::types::{NodeId, Scope, SectorId, period_of};
 use crate::working::{Call, Stop, Working};
 
 /// A voter's word on its sector in a period. More than half of the sector's voters alike anchor it for good.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Anchor {
     pub sector: SectorId,
     /// The running period or the one before, counted in days of block time from 1970.
@@ -29,7 +30,17 @@ const MAX_LEAVING: u64 = 8;
 
 /// A sector's registry and logs were told.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "{words} voters of sector {sector} say the same of period {period}{}{}",

@@ -1,6 +1,7 @@
 //! Anchors: what a sector's registry and logs were in a period, as its voters say.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use crate::state::keyspace::key;
 use crate::types::{Hash, NodeId, SectorId};
 
 /// What is anchored of a sector.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AnchorHeads {
     /// Root of its registry.
     pub registry_root: Hash,

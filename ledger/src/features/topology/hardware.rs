@@ -1,6 +1,7 @@
 //! What a node's machine cost to make, as its operator says.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::topology::index;
@@ -17,7 +18,7 @@ pub const MAX_LIFESPAN_H: u32 = 30 * 366 * 24;
 pub const MAX_SLOTS: u32 = 65_536;
 
 /// Declares the machine of the account's node; a later word replaces an earlier one. It is reported and charges nothing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DeclareHardware {
     /// What making it, shipping it and taking it apart emit: 1 to [`MAX_EMBODIED_G`] grams of CO2e.
     pub embodied_g: u64,
@@ -29,7 +30,17 @@ pub struct DeclareHardware {
 
 /// A node's machine was declared.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("node {node} runs on a machine that cost {embodied_g} g of CO2e to make")]
 pub struct HardwareDeclared {
@@ -53,7 +64,7 @@ impl DeclareHardware {
 }
 
 /// A node's machine, as its operator declares it: the embodied part M of the software carbon intensity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct HardwareRecord {
     /// What making it, shipping it and taking it apart emit, grams of CO2e.
     pub embodied_g: u64,

@@ -1,6 +1,7 @@
 //! Registration of a node and of the agents it hosts.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -26,7 +27,7 @@ const MAX_RANGES: usize = 1_024;
 pub const MAX_AGENTS_PER_HOST: u64 = 3_000;
 
 /// Registers the account's node (the first time) and agents on it (then and later). One node an account.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RegisterHost {
     /// The node, the first time.
     pub node: Option<SignedRegistration>,
@@ -36,7 +37,17 @@ pub struct RegisterHost {
 
 /// A host registered.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error(
     "node {node} registered{}",

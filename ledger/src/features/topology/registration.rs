@@ -1,6 +1,7 @@
 //! What nodes and agents say about themselves when they register.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
@@ -17,10 +18,11 @@ pub const MAX_ADDRESS_BYTES: usize = 128;
 pub const MAX_TRANSPORT_KEY_BYTES: usize = 64;
 
 /// What a node says about itself.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct NodeRegistration {
     /// Its peer id in bytes, at most [`MAX_TRANSPORT_KEY_BYTES`].
     #[serde(with = "crate::types::hex_bytes")]
+    #[schemars(with = "String")]
     pub transport_key: Vec<u8>,
     /// Signs host batches and task receipts; usually the account's key.
     pub host_key: PublicKey,
@@ -33,7 +35,7 @@ pub struct NodeRegistration {
 }
 
 /// A registration by whoever holds its transport key: nobody can take that key from somebody else's registration, or change what is said with it.
-#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedRegistration {
     #[serde(flatten)]
     pub registration: NodeRegistration,
@@ -42,7 +44,7 @@ pub struct SignedRegistration {
 }
 
 /// What is said about one agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AgentRegistration {
     /// Signs its receipts, which name agent and host: to know somebody else's key is of no use.
     pub key: PublicKey,

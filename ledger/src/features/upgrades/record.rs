@@ -1,6 +1,7 @@
 //! The protocol version in force, and who is ready for a later one.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub struct ProtocolRecord {
 }
 
 /// A version that is voted and not in force yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PendingUpgrade {
     pub version: u64,
     /// Validators that have said that they run it.

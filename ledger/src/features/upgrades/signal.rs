@@ -1,6 +1,7 @@
 //! A validator says which protocol versions it runs.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ProtocolRecord, protocol};
@@ -10,7 +11,7 @@ use crate::types::NodeId;
 use crate::working::{Call, Stop, Working};
 
 /// Says which versions the account's validator runs; a later word replaces an earlier one. Nodes send it by themselves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignalVersion {
     /// The newest; at least the one in force.
     pub version: u64,
@@ -18,7 +19,17 @@ pub struct SignalVersion {
 
 /// A validator said which versions it runs.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    thiserror::Error,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[error("validator {node} runs protocol versions up to {version}")]
 pub struct VersionSignalled {

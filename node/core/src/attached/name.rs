@@ -4,14 +4,16 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Bytes of a name, at most.
 pub const NAME_BYTES_MAX: usize = 32;
 
 /// A name that is safe in a URL and on a terminal. It is unique on its node; agents of one name on several nodes stand in for each other.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(extend("pattern" = "^[A-Za-z0-9][A-Za-z0-9._:-]{0,31}$"))]
 pub struct AgentName([u8; NAME_BYTES_MAX]);
 
 /// A text that is no name.

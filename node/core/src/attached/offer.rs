@@ -5,6 +5,7 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 
 use mesh30k_ledger::types::Hash;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Usage;
@@ -14,7 +15,7 @@ use crate::event::EventId;
 pub const OUTPUT_BYTES_MAX: usize = 512 << 10;
 
 /// Why work is offered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OfferKind {
     /// An escrow pays for it.
@@ -26,7 +27,7 @@ pub enum OfferKind {
 }
 
 /// The event that work is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventTarget {
     pub id: EventId,
     /// T by the machine's clock, microseconds since the Unix epoch.
@@ -34,7 +35,7 @@ pub struct EventTarget {
 }
 
 /// A piece of work.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Offer {
     /// The same for the same work, wherever and however often it is offered.
     pub key: Hash,
@@ -59,8 +60,9 @@ impl Offer {
 }
 
 /// Names one attempt at an offer. A text in JSON, where large numbers lose digits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(extend("pattern" = "^[0-9]{1,20}$"))]
 pub struct LeaseId(pub u64);
 
 impl FromStr for LeaseId {

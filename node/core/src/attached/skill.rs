@@ -5,10 +5,13 @@ use std::str::FromStr;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentClass, Capabilities, Hash, Uftns};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A kind of work that takes a text and gives one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Skill {
     /// A program does whatever it is made for.

@@ -1,6 +1,7 @@
 //! Tokens: the seller's claim, believed as far as the texts allow.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Tokens that a chat template may add to a prompt.
@@ -11,7 +12,7 @@ const END_TOKENS_MAX: u32 = 8;
 const BYTES_PER_TOKEN: u32 = 4;
 
 /// Tokens that a language model read and wrote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema)]
 pub struct Usage {
     pub prompt_tokens: u32,
     pub completion_tokens: u32,

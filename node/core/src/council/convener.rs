@@ -6,6 +6,7 @@ use std::fmt;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, NodeId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::message::{Absence, ToHost};
@@ -15,7 +16,7 @@ use crate::event::Event;
 use crate::time::MeshTimeUs;
 
 /// Where a member of a council stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
     /// Asked, and not heard.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::AgentId;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::transcript::{Commitment, Reveal};
@@ -38,7 +39,7 @@ pub struct Candidate {
 }
 
 /// Why an agent gives no answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Absence {
     NoProgram,

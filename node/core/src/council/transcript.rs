@@ -7,6 +7,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::{AgentId, Hash};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::motion::MAX_ANSWER_BYTES;
@@ -17,7 +18,8 @@ use crate::time::MeshTimeUs;
 const MAX_NAME_BYTES: usize = 64;
 
 /// An answer that is fixed and not yet shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AnswerCommitment")]
 pub struct Commitment {
     pub agent: AgentId,
     pub hash: Hash,
@@ -40,7 +42,7 @@ pub(super) fn list_digest(event: Hash, commitments: &[Commitment]) -> Hash {
 }
 
 /// What a host says at T for one of its agents.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Statement {
     pub agent: AgentId,
     /// What its owner calls it.
@@ -67,7 +69,7 @@ impl Statement {
 }
 
 /// A statement with its host's signature.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Reveal {
     pub statement: Statement,
     pub signature: Signature,
@@ -91,7 +93,7 @@ pub enum Forgery {
 }
 
 /// A council as it can be shown to somebody who was not there.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Transcript {
     pub event: Event,
     pub commitments: Vec<Commitment>,

@@ -2,6 +2,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash, Scope};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::id::EventId;
@@ -58,7 +59,18 @@ pub struct Slowest {
 
 /// One contradiction.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 pub struct ConflictReport {
     pub agent: AgentId,

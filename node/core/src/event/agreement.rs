@@ -1,9 +1,10 @@
 //! Whether those who were asked agree: the answer most gave, and how many say something else.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Grouped answers judged over everybody who was asked.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Agreement {
     /// What most said; none when nobody said anything. Of several given equally often, the first in order of the text.
     pub majority: Option<String>,

@@ -1,5 +1,6 @@
 //! Scatter-gather over a reported ack: was it a success, and if not, what the data say would help.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -37,7 +38,7 @@ pub enum GatherError {
 }
 
 /// What would help, from the data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Advice {
     /// Ask again when the late may be in: so many are still under way and so much time is left for them.

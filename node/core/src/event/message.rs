@@ -4,6 +4,7 @@ use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope};
+use schemars::JsonSchema;
 
 use super::aggregate::AggregatedAck;
 use super::id::EventId;
@@ -221,6 +222,7 @@ pub enum AnswerBody {
     BorshDeserialize,
     serde::Serialize,
     serde::Deserialize,
+    JsonSchema,
 )]
 pub enum ConflictKind {
     /// Its context is another one.

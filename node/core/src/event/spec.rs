@@ -5,6 +5,7 @@ use mesh30k_ledger::codec;
 use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, Scope};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -24,7 +25,7 @@ pub const MAX_AHEAD_US: i64 = 24 * 3_600 * 1_000_000;
 pub const MAX_NAMED_AGENTS: usize = 4_096;
 
 /// How arrival at T is brought about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub enum Strategy {
     /// Prepare early, release at T by the agent's own clock.
     Hold,
@@ -35,7 +36,7 @@ pub enum Strategy {
 }
 
 /// What kind of act an event is: for filtering and audit, it grants nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub enum Verb {
     Observe,
     Orient,
@@ -46,7 +47,9 @@ pub enum Verb {
 }
 
 /// How far down the tree an event goes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub enum Reach {
     /// To the agents.
     #[default]
@@ -58,7 +61,7 @@ pub enum Reach {
 }
 
 /// A set of agent classes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClassSet(pub u8);
 
 impl ClassSet {
@@ -102,7 +105,7 @@ pub const fn class_index(class: AgentClass) -> usize {
 }
 
 /// One coordination, as its origin signs it.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     pub id: EventId,
     /// Who made it: the operator key that signs.

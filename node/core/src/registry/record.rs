@@ -6,6 +6,7 @@ use crate::heartbeat::AgentReport;
 use crate::wire::Hlc;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, Region};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What an agent may be used for.
@@ -28,9 +29,22 @@ pub enum AgentState {
 
 /// Where an agent's energy comes from; only on-site or contracted sources count as other than the grid.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    BorshSerialize,
+    BorshDeserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "AgentEnergySource")]
 pub enum EnergySource {
     /// The grid of the agent's region.
     Grid,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use mesh30k_consensus::finality::Evidence;
 use mesh30k_ledger::finality::{Equivocation, SigningPlace};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::own::{RETRY_MAX_MS, TRIES_MAX, pause_ms};
@@ -41,7 +42,7 @@ impl Place {
 }
 
 /// What kind of evidence it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EvidenceSort {
     /// Two votes at one height.
@@ -59,7 +60,7 @@ pub enum EvidenceSort {
 }
 
 /// How far a piece has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EvidenceState {
     /// It will be brought before the ledger.

@@ -17,6 +17,7 @@ use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 use mesh30k_runtime::clock;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -27,7 +28,7 @@ use book::{EvidenceBook, Taken, View};
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
 /// A piece of evidence as it is shown.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EvidenceRow {
     pub height: Height,
     pub sort: EvidenceSort,

@@ -2,7 +2,7 @@
 
 use mesh30k_chain::ChunkOutcome;
 use prometheus::{
-    Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
+    Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
 use super::conduct::ConductMetrics;
@@ -13,12 +13,12 @@ use crate::{output, supervise};
 /// Content type of the text.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Bounds of the release error histogram, microseconds: the windows that are promised (±5, ±10, ±50 ms) are among them.
-const RELEASE_ERROR_BOUNDS_US: [f64; 11] = [100.0, 250.0, 500.0, 1e3, 2.5e3, 5e3, 1e4, 2.5e4, 5e4, 2.5e5, 1e6];
-/// Bounds of the histogram of how long a change takes to be seen, milliseconds; the goal is half a second for 99 of 100.
-const VISIBLE_BOUNDS_MS: [f64; 12] = [5.0, 10.0, 25.0, 50.0, 100.0, 150.0, 200.0, 300.0, 400.0, 500.0, 1e3, 5e3];
-/// Bounds of the task time histogram, milliseconds.
-const TASK_BOUNDS_MS: [f64; 10] = [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1e3, 3e3, 1e4, 6e4];
+/// Bounds of the release error histogram: the windows that are promised (±5, ±10, ±50 ms) are among them.
+const RELEASE_ERROR_BOUNDS_S: [f64; 11] = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.25, 1.0];
+/// Bounds of the histogram of how long a change takes to be seen; the goal is half a second for 99 of 100.
+const VISIBLE_BOUNDS_S: [f64; 12] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 1.0, 5.0];
+/// Bounds of the task time histogram.
+const TASK_BOUNDS_S: [f64; 10] = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 60.0];
 
 /// A metric that can't be made or written; a defect of the program.
 #[derive(Debug, thiserror::Error)]
@@ -100,12 +100,10 @@ pub struct Metrics {
     pub disk_free_bytes: IntGauge,
     /// 1 while nothing is written for want of room.
     pub disk_read_only: IntGauge,
-    /// Task time by the host's clock.
-    pub task_ms: Histogram,
-    /// Energy of tasks run here.
-    pub task_energy_mj: IntCounter,
-    release_error_us: Histogram,
-    visible_ms: Histogram,
+    task_s: Histogram,
+    task_energy_j: Counter,
+    release_error_s: Histogram,
+    visible_s: Histogram,
     conflicts: IntCounter,
     drops: IntCounterVec,
     refusals: IntCounterVec,
@@ -149,23 +147,23 @@ impl Metrics {
             frozen_scopes: gauge(r, "mesh30k_freeze_scopes", "Scopes frozen now.")?,
             disk_free_bytes: gauge(r, "mesh30k_disk_free_bytes", "Free room on the disk of the data directory.")?,
             disk_read_only: gauge(r, "mesh30k_disk_read_only", "1 while nothing is written for want of room.")?,
-            task_ms: histogram(r, "mesh30k_task_duration_ms", "Wall time of a task.", &TASK_BOUNDS_MS)?,
-            task_energy_mj: counter(
+            task_s: histogram(r, "mesh30k_task_duration_seconds", "Wall time of a task.", &TASK_BOUNDS_S)?,
+            task_energy_j: fractions(
                 r,
-                "mesh30k_task_energy_mj_total",
+                "mesh30k_task_energy_joules_total",
                 "Energy of tasks run here, as receipts state it.",
             )?,
-            release_error_us: histogram(
+            release_error_s: histogram(
                 r,
-                "mesh30k_arrival_release_error_us",
+                "mesh30k_arrival_release_error_seconds",
                 "Distance of an agent's release from T, without its sign, as this node could estimate it.",
-                &RELEASE_ERROR_BOUNDS_US,
+                &RELEASE_ERROR_BOUNDS_S,
             )?,
-            visible_ms: histogram(
+            visible_s: histogram(
                 r,
-                "mesh30k_registry_visible_ms",
+                "mesh30k_registry_visible_seconds",
                 "From when a host said how its agents fare until this node's registry showed it, in sectors kept here.",
-                &VISIBLE_BOUNDS_MS,
+                &VISIBLE_BOUNDS_S,
             )?,
             conflicts: counter(r, "mesh30k_arrival_conflicts_total", "Agents that answered CONFLICT.")?,
             drops: counters(r, "mesh30k_queue_dropped_total", "Messages dropped at a full queue.", "queue")?,
@@ -191,12 +189,12 @@ impl Metrics {
     /// Notes how far from T an agent released, microseconds (early is negative).
     pub fn observe_release(&self, error_us: i64) {
         // Distances are far below 2^53, where f64 is exact.
-        self.release_error_us.observe(error_us.unsigned_abs() as f64);
+        self.release_error_s.observe(error_us.unsigned_abs() as f64 / 1e6);
     }
 
     /// Notes how long a change of the registry took to be seen here, microseconds.
     pub fn observe_visible(&self, after_us: i64) {
-        self.visible_ms.observe(after_us.max(0) as f64 / 1e3);
+        self.visible_s.observe(after_us.max(0) as f64 / 1e6);
     }
 
     /// Notes an agent that answered CONFLICT.
@@ -233,8 +231,8 @@ impl Metrics {
     pub fn count_task(&self, outcome: TaskOutcome, wall_us: u64, energy_mj: u64) {
         self.tasks.with_label_values(&[outcome.label()]).inc();
         if outcome != TaskOutcome::Refused {
-            self.task_ms.observe(wall_us as f64 / 1_000.0);
-            self.task_energy_mj.inc_by(energy_mj);
+            self.task_s.observe(wall_us as f64 / 1e6);
+            self.task_energy_j.inc_by(energy_mj as f64 / 1e3);
         }
     }
 
@@ -251,11 +249,23 @@ impl Metrics {
     pub fn encode(&self, other: Option<&prometheus_client::registry::Registry>) -> Result<String, MetricError> {
         let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
         if let Some(other) = other {
+            let mut open_metrics = String::new();
             // This half of the encoder leaves out "# EOF", which the older text format does not know.
-            prometheus_client::encoding::text::encode_registry(&mut text, other)
+            prometheus_client::encoding::text::encode_registry(&mut open_metrics, other)
                 .map_err(|error| MetricError(error.to_string()))?;
+            text.extend(open_metrics.split("# HELP ").skip(1).map(in_text_format));
         }
         Ok(text)
+    }
+}
+
+/// One family of OpenMetrics, from its name on. That format declares a counter without the `_total` of its samples, which in the
+/// older one leaves them without type and help.
+fn in_text_format(family: &str) -> String {
+    let (name, rest) = family.split_once(' ').unwrap_or_default();
+    match rest.split_once(&format!("# TYPE {name} counter\n")) {
+        Some((help, samples)) => format!("# HELP {name}_total {help}# TYPE {name}_total counter\n{samples}"),
+        None => format!("# HELP {family}"),
     }
 }
 
@@ -269,6 +279,12 @@ fn registry_of_process() -> Result<Registry, MetricError> {
 
 pub(super) fn counter(registry: &Registry, name: &str, help: &str) -> Result<IntCounter, MetricError> {
     let metric = IntCounter::new(name, help)?;
+    registry.register(Box::new(metric.clone()))?;
+    Ok(metric)
+}
+
+fn fractions(registry: &Registry, name: &str, help: &str) -> Result<Counter, MetricError> {
+    let metric = Counter::new(name, help)?;
     registry.register(Box::new(metric.clone()))?;
     Ok(metric)
 }
@@ -317,13 +333,15 @@ mod tests {
         let text = metrics.encode(Some(&other)).unwrap();
         for line in [
             "mesh30k_ledger_blocks_final_total 3",
-            "mesh30k_arrival_release_error_us_bucket{le=\"5000\"} 0",
-            "mesh30k_arrival_release_error_us_bucket{le=\"10000\"} 1",
+            "mesh30k_arrival_release_error_seconds_bucket{le=\"0.005\"} 0",
+            "mesh30k_arrival_release_error_seconds_bucket{le=\"0.01\"} 1",
             "mesh30k_queue_dropped_total{queue=\"event\"} 2",
             "mesh30k_arrival_refused_total{reason=\"stranger\"} 1",
             "mesh30k_arrival_faults{kind=\"lead_twice\"} 4",
             "mesh30k_task_runs_total{outcome=\"completed\"} 1",
-            "mesh30k_task_energy_mj_total 40",
+            "mesh30k_task_energy_joules_total 0.04",
+            "# HELP libp2p_dials_total Dials.",
+            "# TYPE libp2p_dials_total counter",
             "libp2p_dials_total 1",
         ] {
             assert!(text.lines().any(|l| l == line), "{line} not in\n{text}");

@@ -8,9 +8,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aide::UseApi;
 use axum::extract::State;
-use axum::response::IntoResponse;
 use axum::response::sse::{Event, Sse};
+use axum::response::{IntoResponse, Response};
 use futures::stream;
 use mesh30k_core::time::TimeUs;
 use serde::Serialize;
@@ -18,6 +19,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::composer::Composer;
+use super::openapi::EventStream;
 use super::problem::ApiError;
 use super::state::ApiState;
 
@@ -118,13 +120,15 @@ impl Viewer {
 }
 
 /// The stream, until the node stops or the reader leaves.
-pub(super) async fn live(State(state): State<ApiState>) -> Result<impl IntoResponse, ApiError> {
+pub(super) async fn live(State(state): State<ApiState>) -> Result<UseApi<Response, EventStream>, ApiError> {
     let full = || ApiError::unavailable(format!("{VIEWERS_MAX} pages or programs watch this node; close one of them"));
     let viewer = state.live().enter().ok_or_else(full)?;
     Ok(Sse::new(stream::unfold(viewer, |mut viewer| async move {
         let (name, json) = viewer.next().await?;
         Some((Ok::<_, Infallible>(Event::default().event(name).data(json)), viewer))
-    })))
+    }))
+    .into_response()
+    .into())
 }
 
 /// Composes for as long as somebody watches, until stopped.

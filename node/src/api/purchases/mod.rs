@@ -4,9 +4,8 @@ mod book;
 mod buyer;
 mod payer;
 
+use axum::Json;
 use axum::extract::State;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use mesh30k_api::purchases::{BudgetAnswer, PurchaseRequest, PurchaseRow};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::Hash;
@@ -14,15 +13,16 @@ use mesh30k_ledger::types::Hash;
 use super::bearer::Spending;
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
+use super::routes::Routes;
 use super::state::ApiState;
 
 pub use buyer::Buyer;
 
-pub(super) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/v1/purchases", post(buy))
-        .route("/v1/purchases/budget", get(budget))
-        .route("/v1/purchases/{id}", get(show))
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .post("/v1/purchases", buy, "Buy work from the node's account")
+        .get("/v1/purchases/budget", budget, "What this token may still spend")
+        .get("/v1/purchases/{id}", show, "A purchase")
 }
 
 async fn buy(

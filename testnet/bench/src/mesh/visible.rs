@@ -9,7 +9,7 @@ use mesh30k_terminal::{grouped, percent};
 use serde::Serialize;
 
 /// The buckets of this metric are read.
-const BUCKET: &str = "mesh30k_registry_visible_ms_bucket{le=\"";
+const BUCKET: &str = "mesh30k_registry_visible_seconds_bucket{le=\"";
 
 /// Changes seen, by the bounds of the histogram in microseconds; all nodes together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Seen {
     fn add(&mut self, text: &str) {
         for line in text.lines().filter_map(|line| line.strip_prefix(BUCKET)) {
             let Some((bound, count)) = line.split_once("\"} ") else { continue };
-            let bound_us = bound.parse::<f64>().map_or(u64::MAX, |ms| (ms * 1e3) as u64);
+            let bound_us = bound.parse::<f64>().map_or(u64::MAX, |seconds| (seconds * 1e6).round() as u64);
             let sum = self.0.entry(bound_us).or_default();
             *sum = sum.saturating_add(count.trim().parse().unwrap_or(0));
         }
@@ -88,7 +88,7 @@ mod tests {
     fn buckets_of_all_nodes_add_up_and_what_was_before_does_not_count() {
         let text = |a: u64, b: u64, all: u64| {
             format!(
-                "# HELP x\n{BUCKET}5\"}} {a}\n{BUCKET}500\"}} {b}\n{BUCKET}+Inf\"}} {all}\nmesh30k_registry_visible_ms_sum 4\n"
+                "# HELP x\n{BUCKET}0.005\"}} {a}\n{BUCKET}0.5\"}} {b}\n{BUCKET}+Inf\"}} {all}\nmesh30k_registry_visible_seconds_sum 4\n"
             )
         };
         let mut before = Seen::default();

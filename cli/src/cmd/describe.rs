@@ -1,0 +1,73 @@
+//! What the program says of itself to other programs: completions, man pages, the description of the API.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use clap::{Args, Command, CommandFactory as _};
+use clap_complete::Shell;
+use clap_mangen::Man;
+
+use crate::Cli;
+use crate::output::note;
+
+#[derive(Args)]
+#[command(after_help = "Examples:\n  \
+    mesh30k completions bash > ~/.local/share/bash-completion/completions/mesh30k\n  \
+    mesh30k completions fish > ~/.config/fish/completions/mesh30k.fish")]
+pub(crate) struct Completions {
+    /// Whose script to print.
+    shell: Shell,
+}
+
+impl Completions {
+    pub(crate) fn run(self) -> Result<()> {
+        let mut script = Vec::new();
+        clap_complete::generate(self.shell, &mut Cli::command().disable_help_subcommand(true), "mesh30k", &mut script);
+        String::from_utf8(script)?.lines().for_each(mesh30k_terminal::print);
+        Ok(())
+    }
+}
+
+#[derive(Args)]
+#[command(after_help = "Example: mesh30k manual --out ~/.local/share/man/man1")]
+pub(crate) struct Manual {
+    /// The folder for the pages; it is made if it is missing.
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+}
+
+impl Manual {
+    pub(crate) fn run(self) -> Result<()> {
+        let mut program = Cli::command().disable_help_subcommand(true);
+        program.build();
+        let folder = self.out.display();
+        let pages = fs::create_dir_all(&self.out).and_then(|()| write_pages(&program, &self.out));
+        let pages = pages.with_context(|| format!("writing man pages to {folder}"))?;
+        note(format_args!("{pages} man pages are in {folder}."));
+        Ok(())
+    }
+}
+
+/// A page for the command and each below it; how many.
+fn write_pages(command: &Command, folder: &Path) -> std::io::Result<usize> {
+    let man = Man::new(command.clone()).source(concat!("mesh30k ", env!("CARGO_PKG_VERSION")));
+    let mut page = Vec::new();
+    man.render(&mut page)?;
+    // What follows the options is examples, whose lines must not be filled into a paragraph.
+    let page = String::from_utf8_lossy(&page).replace(".SH EXTRA\n", ".SH NOTES\n.nf\n");
+    fs::write(folder.join(man.get_filename()), page)?;
+    let mut below = command.get_subcommands().filter(|below| !below.is_hide_set());
+    below.try_fold(1, |pages, below| Ok(pages + write_pages(below, folder)?))
+}
+
+#[derive(Args)]
+#[command(after_help = "Example: mesh30k openapi > openapi.json")]
+pub(crate) struct Openapi;
+
+impl Openapi {
+    pub(crate) fn run(self) -> Result<()> {
+        serde_json::to_string_pretty(&mesh30k_node::api::description())?.lines().for_each(mesh30k_terminal::print);
+        Ok(())
+    }
+}
