@@ -40,6 +40,7 @@ archive() {
     local bytes
     install -D $program "$stage/$name/mesh30k"
     documents "$stage/$name"
+    $here/share.sh $program "$stage/$name/share"
     unit user "$stage/$name/mesh30k.service"
     tar -c -C $stage --format=ustar --sort=name --mtime="@$committed" --owner=0 --group=0 --numeric-owner "$name" |
         gzip -9n >"$out/$name.tar.gz"
@@ -51,6 +52,10 @@ package() {
     local tree=$stage/deb kib
     install -D $program $tree/usr/bin/mesh30k
     documents $tree/usr/share/doc/mesh30k
+    $here/share.sh $program $tree/usr/share
+    # As Debian has them.
+    mv $tree/usr/share/zsh/{site-functions,vendor-completions}
+    gzip -9n $tree/usr/share/man/man1/*
     for kind in user system; do unit $kind $tree/usr/lib/systemd/$kind/mesh30k.service; done
     # Not by du, whose answer depends on the file system.
     kib=$(($(find $tree -type f -exec cat {} + | wc -c) / 1024))

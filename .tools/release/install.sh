@@ -24,7 +24,8 @@ main() {
     entry=$(echo "$archives" | grep -m 1 -e "-$platform.tar.gz$") || die "this release has no program for $platform; build its source"
     name=${entry##* }
     bin=$HOME/.local/bin
-    units=${XDG_DATA_HOME:-$HOME/.local/share}/systemd/user
+    share=${XDG_DATA_HOME:-$HOME/.local/share}
+    units=$share/systemd/user
     mkdir -p "$bin" "$units"
     # Beside its place: renaming is atomic there, and /tmp may forbid running programs.
     staged=$bin/.mesh30k.$$
@@ -39,8 +40,12 @@ main() {
     version=$("$staged/mesh30k" --version) || die "the program does not run here; it needs Linux with glibc 2.28 or later"
     mv -f "$staged/mesh30k" "$bin/mesh30k"
     sed 's#/usr/bin/mesh30k#%h/.local/bin/mesh30k#' "$staged/mesh30k.service" >"$units/mesh30k.service"
+    # Pages of commands that are no more would stay.
+    rm -f "$share"/man/man1/mesh30k-*.1
+    cp -R "$staged"/share/* "$share"
 
-    printf 'Installed %s:\n  %s\n  %s (not enabled)\n\nNext:\n' "$version" "$bin/mesh30k" "$units/mesh30k.service"
+    printf 'Installed %s:\n  %s\n  %s (not enabled)\n' "$version" "$bin/mesh30k" "$units/mesh30k.service"
+    printf '  man pages and completions below %s\n\nNext:\n' "$share"
     case :$PATH: in *:"$bin":*) ;; *) echo "  export PATH=\"$bin:\$PATH\"" ;; esac
     echo '  mesh30k join NETWORK'
 }

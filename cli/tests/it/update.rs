@@ -50,6 +50,7 @@ impl Site {
         self.does(&format!(
             r#"name=mesh30k-{version}-{ARCH}-linux; rm -rf www; mkdir -p www $name
             printf '#!/bin/sh\n{program}\n' >$name/mesh30k; cp "$TOOLS/user.service" $name/mesh30k.service
+            mkdir -p $name/share/man/man1; touch $name/share/man/man1/mesh30k-join.1
             tar -czf www/$name.tar.gz $name; "$TOOLS/seal.sh" www"#
         ));
     }
@@ -148,5 +149,6 @@ fn the_install_script_takes_the_archive_it_was_sealed_with_and_no_other() {
     let (code, _, error) = site.shell("sh www/install.sh www");
     assert!(code == Some(1) && error.contains("not the file that was released"), "{code:?}: {error}");
     assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\n");
+    assert_eq!(site.does("ls .local/share/man/man1"), "mesh30k-join.1\n");
     site.does("grep -x 'ExecStart=%h/.local/bin/mesh30k join' .local/share/systemd/user/mesh30k.service");
 }

@@ -54,3 +54,15 @@ fn help_names_the_exit_codes() {
         assert!(help.contains(code), "`{code}` is not in:\n{help}");
     }
 }
+
+#[test]
+fn what_releases_bring_completes_commands_and_explains_them() {
+    let home = tempfile::tempdir().unwrap();
+    let share = concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/release/share.sh");
+    let tab = ". bash-completion/completions/mesh30k.bash; COMP_WORDS=(mesh30k event casc) COMP_CWORD=2; \
+               _mesh30k mesh30k casc event; echo ${COMPREPLY[*]}";
+    let answer = Shell::new(home.path()).paste("tab", &format!("'{share}' mesh30k .; bash -c '{tab}'")).ended();
+    assert_eq!(answer.stdout, "cascade\n", "{answer:?}");
+    let page = std::fs::read_to_string(home.path().join("man/man1/mesh30k-event-cascade.1")).unwrap();
+    assert!(page.contains(".nf\nExample"), "{page}");
+}
