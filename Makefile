@@ -101,6 +101,10 @@ lint: ## lints alone
 deny: ## licences, bans, sources and security advisories of the dependencies, by cargo-deny
 	@.tools/deny.sh --fetch
 
+.PHONY: openapi
+openapi: build ## write the description of the API into the book, after a change of it
+	@$(MESH30K) openapi >docs/openapi.json
+
 .PHONY: book
 book: ## build the book into target/book, by mdbook
 	@command -v mdbook >/dev/null || { echo "mdbook is not installed; run: cargo install mdbook --locked"; exit 1; }

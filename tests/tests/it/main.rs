@@ -3,6 +3,7 @@
 
 mod accounts;
 mod agents;
+mod api;
 mod carbon;
 mod chaos;
 mod clients;

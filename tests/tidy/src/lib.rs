@@ -8,6 +8,7 @@ mod circles;
 mod dependencies;
 mod documents;
 mod mask;
+mod metrics;
 mod modules;
 mod names;
 mod parameters;
@@ -58,6 +59,11 @@ fn functions_are_short() {
 #[test]
 fn dependencies_point_down() {
     hold(dependencies::direction);
+}
+
+#[test]
+fn boards_and_alerts_name_metrics_that_exist() {
+    hold(metrics::unknown);
 }
 
 #[test]

@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# What checks a node's API and metrics from outside: schemathesis, and promtool from the path or out of Debian's package, which is
+# only unpacked, for installing it starts a server. Does nothing when both are there.
+set -euo pipefail
+folder=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/checkers
+wanted=$(cksum <"${BASH_SOURCE[0]}")
+
+mkdir -p "$folder"
+if command -v flock >/dev/null; then
+    exec 9>"$folder.lock"
+    flock 9
+fi
+[ "$(cat "$folder/complete" 2>/dev/null)" != "$wanted" ] || exit 0
+rm -rf "$folder"
+python3 -m venv "$folder"
+cd "$folder"
+
+bin/pip install --quiet --disable-pip-version-check schemathesis==4.32.5
+if promtool=$(command -v promtool); then
+    ln -s "$promtool" bin/promtool
+else
+    # A package of its own from Debian 13 on.
+    download() { apt-get -qq download promtool 2>/dev/null || apt-get -qq -o APT::Sandbox::User=root download prometheus; }
+    download || { apt-get -qq update && download; }
+    dpkg-deb --fsys-tarfile prom*.deb | tar -x --strip-components 2 ./usr/bin/promtool
+    rm prom*.deb
+fi
+
+bin/promtool --version >/dev/null
+echo "$wanted" >complete

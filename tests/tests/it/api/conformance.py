@@ -1,0 +1,102 @@
+"""Holds a node to its own description: conformance.py URL PHASES EXAMPLES SEED, in the folder in which things.sh ran."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import jsonschema_rs
+import requests
+import schemathesis
+
+URL, PHASES, EXAMPLES, SEED = sys.argv[1:]
+PATIENCE_S = 60
+# Of these things.sh makes none; schemathesis sees only how they are refused.
+NOT_MADE = {"/v1/councils/{id}", "/v1/purchases/{id}"}
+QUERIES = {"/v1/mesh/history": {"sector": 0}}
+
+
+def ask(path, token="", body=None, **more):
+    """The first answer that is not "not now"."""
+    deadline = time.monotonic() + PATIENCE_S
+    headers = {"Authorization": f"Bearer {token}"}
+    while True:
+        answer = requests.request("POST" if body else "GET", URL + path, json=body, headers=headers, timeout=PATIENCE_S, **more)
+        if answer.status_code != 503:
+            return answer
+        assert time.monotonic() < deadline, f"{path}: {answer.text}"
+        time.sleep(0.2)
+
+
+DESCRIPTION = ask("/v1/openapi.json").json()
+
+
+def validator(schema):
+    return jsonschema_rs.Draft202012Validator({"allOf": [schema], "components": DESCRIPTION["components"]})
+
+
+def conforms(what, schema, value):
+    errors = [str(error)[:1000] for error in validator(schema).iter_errors(value)]
+    assert not errors, f"{what} is not as described: {errors[0]}"
+
+
+def make_tokens():
+    owner = json.loads(Path(ask("/v1/owner").json()["folder"], "owner.token").read_text())["token"]
+    agent = {"name": "made", "skill": "run", "price_uftns": 1, "slots": 1, "lease_ms": 60_000, "energy": "grid"}
+    answers = {"agent": ask("/v1/agents", owner, agent), "spender": ask("/v1/tokens", owner, {"name": "made", "limit_uftns": 1})}
+    assert all(answers.values()), [answer.text for answer in answers.values()]
+    return {"owner": owner} | {scheme: answer.json()["token"] for scheme, answer in answers.items()}
+
+
+def things_that_exist(tokens):
+    """Made-up names find nothing, so every path is also asked for each name that was made."""
+    names = set(re.findall(r"ftns1\w+|[0-9a-f]{32,64}", Path("things.stdout").read_text())) | {"1", "latest", "made", "refused"}
+    for path, methods in DESCRIPTION["paths"].items():
+        if "get" not in methods or path in NOT_MADE | {"/v1/live"}:
+            continue
+        token = next((tokens[scheme] for needs in methods["get"].get("security", []) for scheme in needs), "")
+        segment = next((each["schema"] for each in methods["get"].get("parameters", []) if each["in"] == "path"), {})
+        paths = {re.sub(r"{\w+}", name, path) for name in names if re.search(segment.get("pattern", ""), name)}
+        answers = [ask(each, token, params=QUERIES.get(path)) for each in sorted(paths)]
+        assert any(answers), f"{path} found nothing; make one in things.sh: {[answer.text for answer in answers[:3]]}"
+        if described := methods["get"]["responses"]["200"]["content"].get("application/json"):
+            conforms(path, {"items": described["schema"]}, [answer.json() for answer in answers if answer.ok])
+
+
+def the_stream():
+    message = DESCRIPTION["components"]["schemas"]["LiveMessage"]
+    missing = {kind["properties"]["event"]["const"] for kind in message["oneOf"]}
+    deadline = time.monotonic() + PATIENCE_S
+    with ask("/v1/live", stream=True) as stream:
+        for line in stream.iter_lines(chunk_size=None):
+            field, _, value = line.decode().partition(": ")
+            if field == "event":
+                event = value
+            elif field == "data":
+                conforms(f"the stream's `{event}`", message, {"event": event, "data": json.loads(value)})
+                missing.discard(event)
+            if not missing or time.monotonic() > deadline:
+                break
+    assert not missing, f"the stream never sent {missing}"
+
+
+def made_up_requests(tokens):
+    settings = Path(__file__).with_name("schemathesis.toml")
+    options = ["--phases", PHASES, "--max-examples", EXAMPLES, "--seed", SEED]
+    variables = os.environ | {scheme.upper(): token for scheme, token in tokens.items()}
+    subprocess.run(["st", "--config-file", settings, "run", f"{URL}/v1/openapi.json", *options], env=variables, check=True)
+
+
+schemathesis.openapi.from_dict(DESCRIPTION).validate()
+for problem in DESCRIPTION["components"]["schemas"]["Problem"]["properties"]["type"]["enum"]:
+    assert ask(problem).ok, f"{problem} is not explained"
+TOKENS = make_tokens()
+things_that_exist(TOKENS)
+the_stream()
+made_up_requests(TOKENS)
+METRICS = ask("/metrics").text
+assert "mesh30k_panics_total{" not in METRICS, "something panicked; the node's log says where"
+subprocess.run(["promtool", "check", "metrics"], input=METRICS, text=True, check=True)
