@@ -1,10 +1,11 @@
 //! `GET /v1/journal`: what changed its state, and why.
 
 use mesh30k_ledger::types::TimeMs;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What a change is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
     Failure,
@@ -30,7 +31,7 @@ impl ChangeKind {
 }
 
 /// One change of state, as the node that is asked saw it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Change {
     /// Counts from 1 since the node started; the oldest are forgotten.
     pub sequence: u64,
