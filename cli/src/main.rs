@@ -47,6 +47,8 @@ enum Command {
     Join(cmd::join::Join),
     /// Find out what keeps this machine's node from working, and what to do.
     Doctor(cmd::doctor::Doctor),
+    /// Watch, vote, freeze and start events in a browser.
+    Dashboard(cmd::dashboard::Dashboard),
     /// Replace this program with the newest release, if that is signed.
     Update(cmd::update::Update),
     /// Print the script by which a shell completes commands.
@@ -130,6 +132,7 @@ fn main() -> std::process::ExitCode {
     let result = match cli.command {
         Command::Join(command) => command.run(&session),
         Command::Doctor(command) => command.run(&session),
+        Command::Dashboard(command) => command.run(&session),
         Command::Update(command) => command.run(&session),
         Command::Completions(command) => command.run(),
         Command::Manual(command) => command.run(),

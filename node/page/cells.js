@@ -25,7 +25,10 @@ export function tally(cells, from = 0, to = cells.length) {
   return sums;
 }
 
-/** Lists every cluster and sector with the places of its agents in the string of cells. */
+/**
+ * Lists every cluster and sector with the places of its agents in the string of cells.
+ * @param {Api['MeshLayout']} layout
+ */
 export function index(layout) {
   const clusters = [];
   const sectors = [];
@@ -52,8 +55,8 @@ export function arrange(mesh, width, height, label, pitchMax) {
   const across = Math.ceil(Math.sqrt(largest * 1.2));
   const down = Math.ceil(largest / across);
   const at = (pitch, limit) => fit({ pitch, across, down, most, sectors: mesh.sectors.length, width, height: limit, label });
-  let first = null;
-  let best = null;
+  let first;
+  let best;
   // Slightly smaller cells are worth it when they leave less of the place empty.
   for (let pitch = pitchMax; pitch >= Math.max(2, (first?.pitch ?? 0) * 0.75); pitch -= 1) {
     const found = at(pitch, height);
@@ -68,7 +71,7 @@ export function arrange(mesh, width, height, label, pitchMax) {
 function fit({ pitch, across, down, most, sectors, width, height, label }) {
   const alley = Math.max(1, Math.round(pitch * 0.45));
   const street = Math.max(4, Math.round(pitch * 1.1));
-  let best = null;
+  let best;
   for (let abreast = 1; abreast <= most; abreast += 1) {
     const rows = Math.ceil(most / abreast);
     const sectorWidth = abreast * across * pitch + (abreast - 1) * alley;

@@ -1,9 +1,7 @@
 // The last event and the ones before it: how close to T everybody was.
 
 import { CLASSES } from './mesh.js';
-import { clock, command, commandLine, count, draw, element, percent, plural, say, shape } from './text.js';
-
-const at = (id) => document.getElementById(id);
+import { at, clock, count, draw, element, percent, plural, say, shape } from './text.js';
 
 /**
  * Edges of the bars, in microseconds: equally wide around T, so that their heights can be compared. Each is an edge of the node's own
@@ -14,14 +12,16 @@ const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000,
 const COARSE = [-10000, -5000, 0, 5000, 10000];
 const COARSE_BELOW_PX = 560;
 const BAND_US = 10000;
-const [HEIGHT, FOOT, HEAD] = [200, 26, 20];
+const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
+/** @type {Api['EventReport'][]} */
 let events = [];
 /** The event that somebody chose to see; without one it is the last that is over. */
-let picked = null;
+let picked;
 
 const last = () => events.find((one) => one.state === 'complete') ?? events[0];
 
+/** @param {Api['EventReport'][]} news */
 export function show(news) {
   events = news;
   render();
@@ -30,11 +30,10 @@ export function show(news) {
 function render() {
   const event = events.find((one) => one.event === picked) ?? last();
   if (!event) {
+    draw(at('event-strip'), 'none', () => []);
     say(at('event-sum'), '');
-    draw(at('event-body'), 'none', () => [
-      element('p', { class: 'hint' }, 'An event has every agent act at one instant, T. None was started at this node yet. To start one, run:'),
-      commandLine(command('event', 'cascade')),
-    ]);
+    draw(at('event-body'), 'none', () =>
+      element('p', { class: 'hint' }, 'An event has every agent act at one instant, T. None was started at this node since it began to run.'));
     return;
   }
   const isOver = event.state === 'complete';
@@ -50,6 +49,7 @@ function render() {
   strip(event);
 }
 
+/** @param {Api['EventReport']} event */
 function headline(event) {
   const rest = [
     event.conflict ? `${plural(event.conflict, 'agent')} contradicted` : '',
@@ -62,7 +62,10 @@ function headline(event) {
       rest ? element('small', {}, ` ${rest[0].toUpperCase()}${rest.slice(1)}.`) : ''));
 }
 
-/** How many were released between two edges each; the first and last have no outer edge. */
+/**
+ * How many were released between two edges each; the first and last have no outer edge.
+ * @param {Api['ReleaseErrorRow'][]} errors
+ */
 function bins(errors, edges) {
   const sums = new Array(edges.length + 1).fill(0);
   for (const { from_us: from, to_us: to, count: number } of errors) {
@@ -80,6 +83,7 @@ function range(edges, place) {
   return `${edge(edges[place - 1])} to ${edge(edges[place])} ms`;
 }
 
+/** @param {Api['EventReport']} event */
 function histogram(event, width) {
   const edges = width < COARSE_BELOW_PX ? COARSE : FINE;
   const known = bins(event.errors, edges);
@@ -108,12 +112,13 @@ function histogram(event, width) {
   });
   edges.forEach((us, place) => {
     const isT = us === 0;
-    drawing.append(shape('text', { class: isT ? 'tick t' : 'tick', x: left(place + 1), y: HEIGHT - 8 }, isT ? 'T' : edge(us)));
+    drawing.append(shape('text', { class: isT ? 'tick t' : 'tick', x: left(place + 1), y: HEIGHT - 8 }, isT ? 'T' : `${edge(us)}${Math.abs(us) === BAND_US ? ' ms' : ''}`));
     if (isT) drawing.append(shape('line', { class: 't', x1: left(place + 1), x2: left(place + 1), y1: 0, y2: floor }));
   });
   drawing.append(
-    shape('text', { class: 'tick end', x: 2, y: HEIGHT - 8 }, 'ms'),
+    shape('text', { class: 'tick end', x: 2, y: HEIGHT - 8 }, 'early'),
     shape('text', { class: 'tick', x: left(sums.length - 1) + step / 2, y: HEIGHT - 8 }, 'never'));
+  if (edges === FINE) drawing.append(shape('text', { class: 'tick', x: left(edges.length) + step * 0.75, y: HEIGHT - 8 }, 'late'));
   const rows = sums.map((sum, place) => [place === sums.length - 1 ? 'never, or nobody knows when' : range(edges, place), sum]).filter(([, sum]) => sum);
   return element('figure', {}, drawing, table('When agents acted, against T', ['against T', 'agents'], rows, 'unseen'));
 }
@@ -125,8 +130,9 @@ function table(caption, heads, rows, kind) {
       ...values.map((value) => element('td', {}, typeof value === 'number' ? count(value) : value))))));
 }
 
+/** @param {Api['EventReport']} event */
 function classes(event) {
-  return element('ul', { class: 'classes', 'aria-label': 'Ready by T, by class' }, ...event.classes.map((row) => {
+  return element('ul', { class: 'classes' }, element('li', {}, element('span', {}, 'Ready by T, by class')), ...event.classes.map((row) => {
     const inTime = row.ready - row.late;
     const meter = shape('svg', { viewBox: '0 0 100 5', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
       shape('rect', { class: 'track', width: 100, height: 5 }),
@@ -139,6 +145,7 @@ function classes(event) {
 
 new ResizeObserver(() => { if (events.length) render(); }).observe(at('event-body'));
 
+/** @param {Api['EventReport']} shown */
 function strip(shown) {
   const rows = events.slice(0, 10).reverse();
   draw(at('event-strip'), [shown.event, rows.map((row) => [row.event, row.state, row.estimated_within_10ms])], () =>

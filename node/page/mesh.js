@@ -1,17 +1,18 @@
 // The panel of the mesh: cells, sectors to step through by keyboard, and what is known of whatever is chosen.
 
 import { arrange, cellAt, clusterAt, index, levelUs, meaning, sectorAt, tally } from './cells.js';
+import { read } from './client.js';
 import { painter } from './paint.js';
-import { count, delay, draw, element, percent, plural, say } from './text.js';
+import { at, count, delay, draw, element, percent, plural, say } from './text.js';
 
 export const CLASSES = {
   A: 'edge function', B: 'serverless', C: 'server', D: 'accelerator', E: 'board, sensor', F: 'person',
 };
 const WORDS = {
-  works: 'works', slow: 'works, too slowly for machine work', frozen: 'frozen', apart: 'kept apart', offline: 'gone', silent: 'never heard of',
+  works: 'up', slow: 'up, but too slow for machine work', frozen: 'frozen', apart: 'in quarantine', offline: 'gone', silent: 'never heard of',
 };
 const LEGEND = [
-  ['works', 'works'], ['slow', 'too slow'], ['frozen', 'frozen'], ['apart', 'kept apart'], ['offline', 'gone'], ['silent', 'not heard of yet'],
+  ['works', 'up'], ['slow', 'up, but slow'], ['frozen', 'frozen'], ['apart', 'in quarantine'], ['offline', 'gone'], ['silent', 'not heard of yet'],
 ];
 /** Up to so many sectors have their name above them. */
 const NAMED_SECTORS = 12;
@@ -19,33 +20,40 @@ const LABEL_PX = 20;
 /** Above, screens with several pixels to the point get one: what is drawn must stay cheap. */
 const PIXELS_MAX = 1_600_000;
 
-const at = (id) => document.getElementById(id);
 const [stage, canvas, inspector] = [at('stage'), at('cells'), at('inspector')];
 
-let mesh = null;
-let plan = null;
-let paint = null;
+let mesh;
+let plan;
+let paint;
 let scale = 1;
-let live = null;
-let wanted = '';
+/** @type {Api['LiveMesh']} The last message that fits the layout. */
+let live;
+/** @type {Api['LiveMesh'] | undefined} */
+let newest;
+let isAsking = false;
 let asked = 0;
 /** What is chosen, in the words of scopes: `sector:3`, `cluster:3-2`, `agent:17`, or nothing. */
 let chosen = location.hash.slice(1);
 /** The agent under the pointer, likewise. */
 let hovered = '';
-let onFreeze = () => {};
 
-/** A message: the cells and what goes with them. */
-export async function show(news) {
+/** @param {Api['LiveMesh']} news */
+export function show(news) {
+  newest = news;
+  if (news.layout !== mesh?.version) return catchUp();
   live = news;
-  if (news.layout !== mesh?.version) await learn(news.layout);
-  if (news !== live || live.layout !== mesh?.version) return;
   redraw();
 }
 
 export const chosenScope = () => (chosen && mesh && find(chosen) ? chosen : 'global');
 export const sectors = () => mesh?.sectors.map((sector) => sector.sector) ?? [];
-export const setFreeze = (act) => { onFreeze = act; };
+
+/** How many agents of a node are in each state, once that is known. */
+export function statesOn(host) {
+  if (!live) return null;
+  const own = ({ hosts, from }) => (hosts.includes(host) ? hosts.map((one, nth) => (one === host ? live.cells[from + nth] : '')).join('') : '');
+  return tally(mesh.clusters.map(own).join(''));
+}
 
 /** How many agents a scope has. */
 export function agentsIn(scope) {
@@ -55,18 +63,16 @@ export function agentsIn(scope) {
 }
 
 /** Who is where: asked for when it changed, and not at each message; while a large mesh forms, not at each newcomer. */
-async function learn(version) {
+export async function catchUp() {
   const pause = (mesh?.agents ?? 0) > 3000 ? 5000 : 0;
-  if (wanted || performance.now() < asked + pause) return;
-  [wanted, asked] = [version, performance.now()];
-  try {
-    const layout = await (await fetch('/v1/mesh/layout')).json();
-    mesh = { ...index(layout), version: layout.version };
-    arrangeAgain();
-  } catch {
-    // The next message asks again.
-  }
-  wanted = '';
+  if (!newest || newest === live || isAsking || performance.now() < asked + pause) return;
+  [isAsking, asked] = [true, performance.now()];
+  const layout = await read('/v1/mesh/layout').catch(() => null);
+  isAsking = false;
+  // Else the next message asks again.
+  if (layout?.version !== newest.layout) return;
+  [mesh, live] = [{ ...index(layout), version: layout.version }, newest];
+  arrangeAgain();
 }
 
 function arrangeAgain() {
@@ -87,9 +93,9 @@ function arrangeAgain() {
 }
 
 function redraw() {
-  paint(live.cells, (sector) => live.sources[sector] !== 'copy');
+  paint?.(live.cells, (sector) => live.sources[sector] !== 'copy');
   const sums = tally(live.cells);
-  say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} work`);
+  say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} are up`);
   legend(sums);
   inspect();
 }
@@ -98,12 +104,12 @@ function redraw() {
 function palette() {
   const probe = element('span', { hidden: '' });
   document.body.append(probe);
-  const read = (name) => {
+  const colour = (name) => {
     probe.style.color = `var(--${name})`;
-    return getComputedStyle(probe).color.match(/[\d.]+/g).slice(0, 3).map(Number);
+    return (getComputedStyle(probe).color.match(/[\d.]+/g) ?? []).slice(0, 3).map(Number);
   };
-  const ramp = ['speed-0', 'speed-1', 'speed-2', 'speed-3', 'speed-4'].map(read);
-  const flat = Object.fromEntries(['slow', 'frozen', 'apart', 'offline', 'silent'].map((state) => [state, read(state)]));
+  const ramp = ['speed-0', 'speed-1', 'speed-2', 'speed-3', 'speed-4'].map(colour);
+  const flat = Object.fromEntries(['slow', 'frozen', 'apart', 'offline', 'silent'].map((state) => [state, colour(state)]));
   probe.remove();
   return (state, level) => {
     if (state !== 'works') return flat[state];
@@ -121,7 +127,7 @@ function legend(sums) {
   draw(at('legend'), [shown, isPartly], () => [
     ...shown.map(([state, word, sum]) =>
       element('li', { 'data-state': state }, element('i', { 'aria-hidden': 'true' }), `${word} `, element('b', {}, count(sum)),
-        state === 'works' ? element('span', { class: 'ramp' }, 'fast', element('i', { 'aria-hidden': 'true' }), 'slow') : null)),
+        state === 'works' ? element('span', { class: 'ramp' }, '2 ms', element('i', { 'aria-hidden': 'true' }), '2 s to answer') : null)),
     isPartly ? element('li', {}, 'Paler: counted, not known one by one') : null,
   ].filter(Boolean));
 }
@@ -189,9 +195,8 @@ function inspect() {
 }
 
 function actions(scope) {
-  const freeze = element('button', { type: 'button' }, 'Freeze it…');
+  const freeze = element('button', { 'data-order': 'freeze', 'data-scope': scope }, 'Freeze it…');
   const clear = element('button', { type: 'button', 'aria-label': 'Choose nothing' }, 'Close');
-  freeze.addEventListener('click', () => onFreeze(scope));
   clear.addEventListener('click', () => choose(''));
   return [freeze, clear];
 }
@@ -215,7 +220,7 @@ function agentRows(found) {
 function groupRows(found) {
   const sums = tally(live.cells, found.from, found.to);
   const agents = found.to - found.from;
-  const working = ['agents', `${count(sums.works + sums.slow)} of ${count(agents)} work (${percent(sums.works + sums.slow, agents)})`];
+  const working = ['agents', `${count(sums.works + sums.slow)} of ${count(agents)} up (${percent(sums.works + sums.slow, agents)})`];
   if (found.kind === 'cluster') {
     return [[`Cluster ${found.cluster}`, `led by ${node(live.leads[mesh.clusters.findIndex((one) => one.cluster === found.cluster)])}`], working];
   }

@@ -55,7 +55,7 @@ export function painter(canvas, mesh, plan, palette) {
   const shapes = masks(size);
   const corners = mesh.sectors.flatMap((sector, place) => sector.clusters.map((_, inside) => clusterAt(plan, place, inside)));
   const stamps = new Map();
-  let before = { cells: '', key: null };
+  let before = { cells: '', key: '' };
 
   /** The pixels of a cell; `isFaint` for agents that are only counted. */
   function stamp(code, isFaint) {

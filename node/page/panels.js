@@ -1,36 +1,18 @@
-// The smaller panels: this node, how fast agents are, the ledger, votes.
+// The smaller panels: how fast agents are, and the ledger.
 
 import { CLASSES } from './mesh.js';
-import { bytes, command, commandLine, count, delay, draw, element, facts, percent, plural, say, shape, span, tokens } from './text.js';
+import { at, count, delay, draw, element, facts, plural, say, shape, span } from './text.js';
 
-const at = (id) => document.getElementById(id);
 /** Delays are drawn from a millisecond to a minute. */
 const [SHORTEST_US, LONGEST_US] = [1e3, 6e7];
 /** Seconds of the ledger's pace that are shown. */
 const RATES_MAX = 90;
 
-let balanceAtFirst = null;
 const rates = [];
-let before = null;
+let before;
 
-export function node({ status, account }) {
-  balanceAtFirst ??= account?.balance_uftns ?? null;
-  const earned = account ? account.balance_uftns - balanceAtFirst : 0;
-  const duties = status.duties.filter((duty) => duty.state === 'unpaid' || duty.state === 'given_up');
-  say(at('node-sum'), status.role);
-  facts(at('node-facts'), [
-    ['Agents here', count(status.hosted_agents)],
-    ['Connected to', plural(status.peers, 'node')],
-    ['Balance', account ? tokens(account.balance_uftns) : null],
-    ['Since this page opened', earned ? `${earned > 0 ? '+' : '−'}${tokens(Math.abs(earned), 6)}` : null],
-    ['Left undone', duties.map((duty) => `${duty.duty} ${duty.subject}: ${duty.note}`).join('; ')],
-    ['Disk', `${bytes(status.disk.free_bytes)} free`],
-    ['Memory, at most', bytes(status.peak_rss_kib * 1024)],
-  ]);
-  say(at('foot'), [`mesh30k ${status.version}`, status.replay && `${status.replay[0].toUpperCase()}${status.replay.slice(1)}.`].filter(Boolean).join(' · '));
-}
-
-export function delays(rows, sources) {
+/** @param {Api['LiveMesh']} news */
+export function delays({ classes: rows, sources }) {
   const partly = sources.some((source) => source !== 'copy');
   const place = (us) => 100 * Math.max(0, Math.min(1, Math.log(us / SHORTEST_US) / Math.log(LONGEST_US / SHORTEST_US)));
   // Two digits are all one sees, and they keep it still.
@@ -49,13 +31,14 @@ export function delays(rows, sources) {
   ]);
 }
 
+/** @param {Api['LiveState']} news */
 export function ledger({ status, transactions, now_us: now }) {
   if (before && now > before.now) {
     rates.push(Math.max(0, (transactions - before.transactions) / ((now - before.now) / 1e6)));
     if (rates.length > RATES_MAX) rates.shift();
   }
   before = { transactions, now };
-  say(at('ledger-sum'), `block ${count(status.final_height)}`);
+  say(at('ledger-sum'), `block ${count(status.final_height)}, ${span(now / 1e6 - status.final_time / 1e3)} ago`);
   facts(at('ledger-facts'), [
     ['Led by', status.leader === null ? null : `node ${status.leader}`],
     ['Waiting here', status.pool ? plural(status.pool, 'transaction') : null],
@@ -69,31 +52,4 @@ export function ledger({ status, transactions, now_us: now }) {
       shape('polyline', { points: points.join(' ') })),
     element('p', { class: 'rate-now' }, element('b', {}, mean < 10 ? mean.toFixed(1) : count(mean)), ' transactions a second'),
   ]);
-}
-
-/** How long ago the last block was made. */
-export const blockAge = (seconds) => say(at('ledger-sum'), `${at('ledger-sum').textContent.split(',')[0]}, ${span(seconds)} ago`);
-
-export function votes(proposals, now_ms) {
-  const shown = proposals.map((row) => ({ ...row, left: span((row.voting_ends - now_ms) / 1000) }));
-  draw(at('votes'), shown, () => shown.length ? shown.map(vote) : element('p', { class: 'hint' }, 'Nothing is voted on.'));
-}
-
-function vote(row) {
-  const parts = [['yes', row.yes], ['no', row.no], ['veto', row.veto], ['abstain', row.abstain]];
-  let from = 0;
-  const bar = shape('svg', { viewBox: '0 0 100 6', preserveAspectRatio: 'none', 'aria-hidden': 'true' }, shape('rect', { class: 'track', width: 100, height: 6 }));
-  for (const [name, weight] of parts) {
-    const width = row.total ? (100 * weight) / row.total : 0;
-    bar.append(shape('rect', { class: `vote-${name}`, x: from, width, height: 6 }));
-    from += width;
-  }
-  const isOpen = row.status === 'Active';
-  return element('article', { class: 'vote' },
-    element('h3', {}, `${row.proposal}. ${row.title}`),
-    ...row.changes.map((change) => element('p', {}, change)),
-    bar,
-    element('p', { class: 'hint' }, `${parts.filter(([, weight]) => weight).map(([name, weight]) => `${percent(weight, row.total)} ${name}`).join(', ') || 'No vote yet'}; ${
-      isOpen ? `open for ${row.left}` : row.status.toLowerCase()}`),
-    isOpen ? commandLine(command('gov', 'vote', row.proposal, 'yes', '--key', 'YOUR-KEY')) : null);
 }

@@ -1,5 +1,12 @@
 // Words, numbers and elements. Text of strangers only ever becomes text nodes: nothing here, or anywhere, reads HTML.
 
+/** Controls, marks of direction and what takes no room: with them a title could change what a voter reads beside it. */
+const STEERING = /[\p{Cc}\u00ad\u061c\u180e\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu;
+const visible = (text) => text.replace(STEERING, (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`);
+
+/** @returns {any} */
+export const at = (id) => document.getElementById(id);
+
 /** An element with attributes and children; strings become text. */
 export function element(tag, attributes = {}, ...children) {
   return fill(document.createElement(tag), attributes, children);
@@ -14,13 +21,14 @@ function fill(node, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value !== null && value !== undefined && value !== false) node.setAttribute(name, value);
   }
-  node.append(...children.filter((child) => child !== null && child !== undefined && child !== ''));
+  node.append(...children.filter(Boolean).map((child) => (typeof child === 'string' ? visible(child) : child)));
   return node;
 }
 
 /** Sets the text of an element if it is another one: what did not change is not drawn, nor read out, again. */
 export function say(node, text) {
-  if (node.textContent !== text) node.textContent = text;
+  const shown = visible(text);
+  if (node.textContent !== shown) node.textContent = shown;
 }
 
 /** Replaces what is in an element, but only when `key` (whatever it is made from) changed since the last time. */
@@ -37,7 +45,18 @@ export function facts(node, rows) {
   draw(node, shown, () => shown.flatMap(([name, value]) => [element('dt', {}, name), element('dd', {}, String(value))]));
 }
 
-export const count = (number) => Math.round(number).toLocaleString('en').replaceAll(',', '\u202f');
+/** Made once: making a format costs more than drawing a panel. */
+function format(options) {
+  const { format: write } = new Intl.NumberFormat('en', options);
+  return (number) => write(number).replaceAll(',', '\u202f');
+}
+
+export const count = format({ maximumFractionDigits: 0 });
+const rough = format({ maximumSignificantDigits: 3 });
+const cents = format({ minimumFractionDigits: 2, maximumFractionDigits: 2 });
+
+export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
+export const scopeName = (scope) => (scope === 'global' ? 'everything' : scope.replace(':', ' '));
 
 export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
 
@@ -68,12 +87,23 @@ export function span(seconds) {
   return `${Math.round(minutes / 1440)} days`;
 }
 
-/** The time of day of a moment in microseconds since 1970. */
-export const clock = (us) => new Date(us / 1000).toLocaleTimeString('en-GB');
+const TIME = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
+/** The time of day of a moment since 1970. */
+export const clock = (us) => TIME.format(us / 1000);
+export const minute = (ms) => TIME.format(ms).slice(0, 5);
 
-/** An amount of millionths, as exact as `digits` after the point. */
-export const tokens = (uftns, digits = 2) =>
-  `${(uftns / 1e6).toLocaleString('en', { minimumFractionDigits: 2, maximumFractionDigits: digits }).replaceAll(',', '\u202f')} FTNS`;
+/** Millionths as whole tokens; a small amount never reads as nothing. */
+export const amount = (uftns) => (uftns < 1e6 ? rough : cents)(uftns / 1e6);
+export const tokens = (uftns) => `${amount(uftns)} FTNS`;
+
+/** A number and its unit, of units that are each a thousand of the one before. */
+function scaled(number, units) {
+  const step = Math.max(0, units.findLastIndex((_, power) => number >= 1000 ** power));
+  return [rough(number / 1000 ** step), units[step]];
+}
+
+export const mass = (ug) => scaled(ug, ['µg', 'mg', 'g', 'kg', 't'].map((unit) => `${unit} CO₂e`));
+export const energy = (mj) => scaled(mj / 3.6, ['µWh', 'mWh', 'Wh', 'kWh', 'MWh']).join(' ');
 
 export const bytes = (number) => (number >= 2 ** 30 ? `${(number / 2 ** 30).toFixed(number < 2 ** 33 ? 1 : 0)} GiB` : `${Math.round(number / 2 ** 20)} MiB`);
 
@@ -83,8 +113,8 @@ export function commandLine(text) {
   return element('pre', { class: 'command', tabindex: 0 }, ...words.slice(1));
 }
 
-/** A command line of mesh30k for this node; whatever is in the arguments stays one argument of any POSIX shell. */
+/** A command line of mesh30k; whatever is in the arguments stays one argument of any POSIX shell. */
 export function command(...args) {
   const quote = (arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", `'\\''`)}'`);
-  return ['mesh30k', ...args, '--api', location.origin].map((arg) => quote(String(arg))).join(' ');
+  return ['mesh30k', ...args].map((arg) => quote(String(arg))).join(' ');
 }

@@ -44,6 +44,8 @@ pub struct UpOptions {
     pub dir: Option<PathBuf>,
     /// Keep the folder of a `once` run that held; one that did not is always kept.
     pub keep: bool,
+    /// Serves a dashboard with the network's keys from now on, and says at which address.
+    pub dashboard: fn(&Layout) -> Result<String>,
 }
 
 impl UpOptions {
@@ -207,7 +209,7 @@ fn drive(job: &Job<'_>, layout: &Layout, fleet: &mut Fleet, console: &Console, s
         report.failures.iter().for_each(|failure| console.text(failure));
     }
     if !options.once {
-        invite(console, layout, announced.is_some());
+        invite(console, layout, announced.is_some(), (options.dashboard)(layout));
         watch(fleet, console, stop)?;
     }
     Ok(report.failures)
@@ -296,14 +298,20 @@ fn step<T>(
 }
 
 /// Three commands to try.
-fn invite(console: &Console, layout: &Layout, is_found: bool) {
+fn invite(console: &Console, layout: &Layout, is_found: bool, dashboard: Result<String>) {
     let program = std::env::args().next().unwrap_or_else(|| "mesh30k".to_owned());
     let api = layout.nodes.first().map(crate::layout::NodeLayout::api_url).unwrap_or_default();
     let (keys, passphrase) = (layout.keys_dir(), layout.passphrase_file());
     let named = format!(" --api {api} --keys {} --passphrase-file {}", keys.display(), passphrase.display());
     let named = if is_found { "" } else { &named };
     console.heading("It keeps running");
-    console.line(&format!("  Watch it:  {}", page(layout)));
+    match dashboard {
+        Ok(url) => {
+            console.note("Watch it, start events, vote and freeze in a browser:");
+            console.line(&format!("  {url}"));
+        }
+        Err(error) => console.text(&format!("There is no dashboard ({error:#}). Watch it at {}", page(layout))),
+    }
     console.note("In another terminal, try:");
     for command in [
         "mesh tree".to_owned(),
@@ -399,6 +407,7 @@ mod tests {
             json: true,
             dir: Some(dir.clone()),
             keep: false,
+            dashboard: |_| Ok(String::new()),
         };
         let refusal = run(&options).unwrap_err().to_string();
         assert_eq!(refusal, "--validators is 3; of 2 nodes 1 to 2 can be validators");

@@ -1,6 +1,6 @@
 //! `mesh30k freeze` and `mesh30k thaw`.
 
-mod order_file;
+pub(super) mod order_file;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,8 +17,10 @@ use crate::output::{json, line, or_dash};
 use crate::session::Session;
 
 /// How long to wait for the order to be recorded; it takes effect earlier, when received.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
-const MINUTE_MS: u64 = 60_000;
+pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const MINUTE_MS: u64 = 60_000;
+/// How long the other operators have to sign, unless something else is said.
+pub(super) const VALID_MINUTES: u64 = 60;
 
 /// Pause everything in a scope, at once.
 #[derive(Args)]
@@ -58,7 +60,7 @@ struct Order {
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// How long the others have to sign that file, 1 to 720.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=720), requires = "out")]
+    #[arg(long, default_value_t = VALID_MINUTES, value_parser = clap::value_parser!(u64).range(1..=720), requires = "out")]
     valid_minutes: u64,
     /// Sign a file that was passed on to you; the last signature needed submits it.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scope", "reason", "out"])]

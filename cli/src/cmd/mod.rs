@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod carbon;
 pub(crate) mod contribution;
+pub(crate) mod dashboard;
 pub(crate) mod describe;
 pub(crate) mod doctor;
 pub(crate) mod event;

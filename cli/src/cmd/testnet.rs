@@ -2,21 +2,25 @@
 
 mod replay;
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use mesh30k_api::client::wallet::Wallet;
 use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::status::Status;
 use mesh30k_config::running::{self, RunningTestnet};
+use mesh30k_testnet::layout::{Layout, OPERATOR, USERS};
 use mesh30k_testnet::sim::{self, Scenario, SimOptions, StrategyKind};
 use mesh30k_testnet::up::{self, UpOptions};
 use serde::Serialize;
 
 use self::replay::Replay;
-use crate::output::{json, line, or_dash, table};
+use super::dashboard::Server;
+use crate::output::{json, line, note, or_dash, sentence, table};
 use crate::session::Session;
 
 /// How long the driver may take to end its nodes and itself.
@@ -123,6 +127,7 @@ impl Testnet {
                 json: session.wants_json(),
                 dir: args.dir,
                 keep: args.keep,
+                dashboard,
             }),
             Self::Sim(args) => sim::run(&SimOptions {
                 agents: args.agents,
@@ -140,6 +145,17 @@ impl Testnet {
             Self::Replay(replay) => replay.run(session),
         }
     }
+}
+
+/// A dashboard with all keys of a local network, for as long as this process lives.
+fn dashboard(layout: &Layout) -> Result<String> {
+    let client = ApiClient::new(&layout.nodes.first().context("the network has no node")?.api_url());
+    let names = [OPERATOR].into_iter().chain(USERS.map(|(name, _)| name));
+    let wallets = names.map(|name| Ok((name.to_owned(), Wallet::open(client.clone(), layout.unlock(name)?)?)));
+    let server = Server::new(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, &client, wallets.collect::<Result<_>>()?)?;
+    let url = server.url().to_owned();
+    thread::spawn(|| server.run().unwrap_or_else(|error| note(sentence(&error))));
+    Ok(url)
 }
 
 fn down() -> Result<()> {

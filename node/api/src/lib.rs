@@ -15,6 +15,7 @@ pub mod client;
 mod clock;
 pub mod contributions;
 pub mod councils;
+pub mod earnings;
 pub mod escrows;
 pub mod events;
 pub mod freezes;

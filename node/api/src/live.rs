@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::AccountRow;
+use crate::earnings::Earnings;
 use crate::events::EventReport;
 use crate::proposals::ProposalRow;
 use crate::status::Status;
@@ -40,6 +41,8 @@ pub struct LiveState {
     pub status: Status,
     /// Transactions that became final here since the node started.
     pub transactions: u64,
+    /// `GET /v1/earnings`, once the node is registered.
+    pub earnings: Option<Earnings>,
     /// Those of `GET /v1/proposals` that are not settled, the newest last.
     pub proposals: Vec<ProposalRow>,
     /// `GET /v1/accounts/{id}` of the node's own account, once it has one.

@@ -1,9 +1,9 @@
 //! The node's page: the files of `node/page` as they are.
 
-use axum::Router;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use axum::{Json, Router};
 use mesh30k_ledger::types::Hash;
 
 /// Nothing of elsewhere is loaded, run or asked, and nobody shows the page inside of another.
@@ -16,23 +16,37 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// Path, media type and content of each file.
 type File = (&'static str, &'static str, &'static [u8]);
 
-const FILES: [File; 12] = [
+const FILES: [File; 21] = [
     ("/", HTML, include_bytes!("../../page/index.html")),
     ("/page/style.css", STYLE, include_bytes!("../../page/style.css")),
     ("/page/icon.svg", "image/svg+xml", include_bytes!("../../page/icon.svg")),
-    ("/page/main.js", SCRIPT, include_bytes!("../../page/main.js")),
-    ("/page/live.js", SCRIPT, include_bytes!("../../page/live.js")),
-    ("/page/mesh.js", SCRIPT, include_bytes!("../../page/mesh.js")),
+    ("/page/data/world.json", "application/json", include_bytes!("../../page/data/world.json")),
+    ("/page/bar.js", SCRIPT, include_bytes!("../../page/bar.js")),
+    ("/page/carbon.js", SCRIPT, include_bytes!("../../page/carbon.js")),
     ("/page/cells.js", SCRIPT, include_bytes!("../../page/cells.js")),
-    ("/page/paint.js", SCRIPT, include_bytes!("../../page/paint.js")),
+    ("/page/client.js", SCRIPT, include_bytes!("../../page/client.js")),
+    ("/page/council.js", SCRIPT, include_bytes!("../../page/council.js")),
     ("/page/event.js", SCRIPT, include_bytes!("../../page/event.js")),
+    ("/page/health.js", SCRIPT, include_bytes!("../../page/health.js")),
+    ("/page/kinds.js", SCRIPT, include_bytes!("../../page/kinds.js")),
+    ("/page/live.js", SCRIPT, include_bytes!("../../page/live.js")),
+    ("/page/main.js", SCRIPT, include_bytes!("../../page/main.js")),
+    ("/page/mesh.js", SCRIPT, include_bytes!("../../page/mesh.js")),
+    ("/page/order.js", SCRIPT, include_bytes!("../../page/order.js")),
+    ("/page/own.js", SCRIPT, include_bytes!("../../page/own.js")),
+    ("/page/paint.js", SCRIPT, include_bytes!("../../page/paint.js")),
     ("/page/panels.js", SCRIPT, include_bytes!("../../page/panels.js")),
-    ("/page/freeze.js", SCRIPT, include_bytes!("../../page/freeze.js")),
     ("/page/text.js", SCRIPT, include_bytes!("../../page/text.js")),
+    ("/page/votes.js", SCRIPT, include_bytes!("../../page/votes.js")),
 ];
 
-/// A route for each file.
+/// The page as a node serves it: nobody signs there.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    files().route("/signer", get(|| async { Json(()) }))
+}
+
+/// A route for each file.
+pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES.into_iter().fold(Router::new(), |router, file| {
         router.route(file.0, get(move |headers: HeaderMap| async move { answer(file, &headers) }))
     })

@@ -51,6 +51,7 @@ pub(super) fn routes() -> Routes {
         .get("/metrics", status::metrics, "Metrics, for Prometheus")
         .get("/v1/status", status::status, "One look at the node")
         .get("/v1/live", live::live, "The node as it changes")
+        .get("/v1/earnings", live::earnings, "What this node did and was paid in the last day")
         .get("/v1/mesh/tree", mesh::tree, "Sectors and clusters, and who leads them")
         .get("/v1/mesh/layout", mesh::layout, "Which agent is where")
         .get("/v1/mesh/agents", mesh::agents, "Agents and their states")
@@ -128,6 +129,11 @@ fn event_routes() -> Routes {
         .post("/v1/events", events::start, "Start a signed event")
         .get("/v1/events/{id}", events::report, "How an event arrived")
         .get("/v1/events/{id}/gather", events::gather, "Whether enough were ready, and what would help")
+}
+
+/// The page beside other `routes` than a node's, guarded as a node's are.
+pub fn page_with(routes: Router) -> Router {
+    guarded(page::files().merge(routes))
 }
 
 /// What holds for every route: who may ask, how much, and how it is told that a path or method does not exist.

@@ -1,78 +1,103 @@
-//! The node's page in a browser, on a mesh of real processes.
+//! The page in a browser, on meshes of real processes. What the browser does stands in `tests/page`.
 
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
+use std::{env, fs, thread};
 
-use mesh30k_api::client::events::{EventOrder, start, wait};
+use mesh30k_api::client::ApiClient;
+use mesh30k_api::client::events::{self, EventOrder};
 use mesh30k_core::event::Strategy;
-use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
-use mesh30k_ledger::types::{Scope, TimeMs};
-use mesh30k_runtime::clock::wall_ms;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_testnet::layout::OPERATOR;
-use mesh30k_tests::browser::Browser;
+use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
-use mesh30k_tests::wait::wait_until;
+use mesh30k_tests::program::program;
 
-/// Time until the page shows what the node knows: it is told each second, but for the seconds around an instant.
-const SHOWN_MAX: Duration = Duration::from_secs(10);
-const EVENT_MAX: Duration = Duration::from_secs(30);
+/// In which the processor time of an idle node is measured.
+const WINDOW: Duration = Duration::from_secs(10);
 
 #[test]
-fn the_page_shows_events_and_freezes_and_outlives_its_node() {
-    let Some(mut browser) = Browser::start() else { return };
-    let mut mesh = TestMesh::start(2, 1, 24);
-    let url = mesh.node(1).api_url();
-    browser.open(&url);
-    browser.wait_for_text("#mesh-sum", RETURN_MAX, |text| text == "24 of 24 agents work");
-    an_event(&mut browser, &mesh);
-    a_freeze(&mut browser, &mesh);
-    the_command_by_keyboard(&mut browser);
-    assert_eq!(browser.complaints, Vec::<String>::new());
-
-    mesh.kill(1);
-    browser.wait_for_text("#troubles", SHOWN_MAX, |text| text.contains("does not answer"));
-    mesh.restart(1);
-    browser.wait_for_text("body:not([data-stale]) #news b", RETURN_MAX, |text| text == "now");
-    let strangers: Vec<&String> = browser.requests.iter().filter(|request| !request.starts_with(&url)).collect();
-    assert!(strangers.is_empty(), "the page asks nobody but its node: {strangers:?}");
+fn a_changed_answer_breaks_the_types_of_the_page() {
+    let Some(mut script) = script("types.test.js") else { return };
+    assert!(script.status().unwrap().success());
 }
 
-fn an_event(browser: &mut Browser, mesh: &TestMesh) {
-    browser.wait_for_text("#event-body", SHOWN_MAX, |text| text.contains("mesh30k event cascade"));
-    let operator = mesh.wallet(OPERATOR, 1);
-    let started = wait_until("the mesh plans a cascade", EVENT_MAX, || {
-        start(&operator, &EventOrder::cascade(Strategy::Hold)).map_err(|error| error.to_string())
+#[test]
+fn the_page_shows_and_orders_and_outlives_its_node() {
+    let Some(script) = script("live.test.js") else { return };
+    drive(script, TestMesh::start_with(2, 1, 24, |layout| layout.use_defaults(&[Parameter::VotingMs]).unwrap()));
+}
+
+#[test]
+fn two_operators_pass_a_file_from_page_to_page() {
+    let Some(script) = script("operators.test.js") else { return };
+    let mesh = TestMesh::start_with(1, 1, 5, |layout| {
+        let second = layout.unlock("alice").unwrap().public();
+        layout.genesis.operators.keys.push(second);
+        layout.genesis.operators.threshold = 2;
+        layout.use_defaults(&[]).unwrap();
     });
-    let report = wait(operator.client(), &started, EVENT_MAX).unwrap();
-    let words = format!("of {} agents acted within 10 ms of T", report.enrolled);
-    browser.wait_for_text(".headline", SHOWN_MAX, |text| text.contains(&words));
-    let rows = "[...document.querySelectorAll('figure td')].reduce((sum, cell) => sum + Number(cell.textContent), 0)";
-    assert_eq!(browser.evaluate(rows), report.enrolled, "everybody stands somewhere in the histogram");
+    drive(script, mesh);
 }
 
-fn a_freeze(browser: &mut Browser, mesh: &TestMesh) {
-    let operator = mesh.wallet(OPERATOR, 1);
-    let reason = "<b>drill</b>".to_owned();
-    let freeze = Freeze { scope: Scope::Global, reason, until: TimeMs(wall_ms() + 600_000) };
-    operator.execute(Operation::Freeze(freeze), EVENT_MAX).unwrap();
-    browser.wait_for_text("#troubles", SHOWN_MAX, |text| text.contains("Everything is frozen: “<b>drill</b>”"));
-    browser.wait_for_text("#mesh-sum", SHOWN_MAX, |text| text == "0 of 24 agents work");
-    let thaw = Thaw { scope: Scope::Global, reason: "over".to_owned() };
-    operator.execute(Operation::Thaw(thaw), EVENT_MAX).unwrap();
-    browser.wait_for_text("#troubles", SHOWN_MAX, |text| !text.contains("frozen"));
+#[test]
+#[ignore = "five minutes on a quiet machine: `make soak ARGS=page::`, sized by STREAM_NODES, STREAM_AGENTS, STREAM_ROUNDS"]
+fn an_open_stream_costs_little_and_no_precision() {
+    let number = |name: &str, default: u32| env::var(name).map_or(default, |text| text.parse().unwrap());
+    let mut mesh = TestMesh::start(number("STREAM_NODES", 8) as usize, 1, number("STREAM_AGENTS", 600));
+    let (home, rounds) = (tempfile::tempdir().unwrap(), number("STREAM_ROUNDS", 10));
+    let curl = format!("exec curl --silent --no-buffer --noproxy '*' {}/v1/live", mesh.node(1).api_url());
+    let (mut closed, mut open) = (Cost::default(), Cost::default());
+    for _ in 0..rounds {
+        closed.add(&mut mesh, rounds);
+        let reader = Shell::new(home.path()).paste("curl", &curl);
+        reader.wait_for("event: mesh");
+        open.add(&mut mesh, rounds);
+    }
+    eprintln!("without a stream {closed:.2?}\nwith one         {open:.2?}");
+    assert!(open.core_percent - closed.core_percent <= 2.0 && closed.arrived_percent - open.arrived_percent <= 1.0);
 }
 
-/// The order to freeze, without a mouse.
-fn the_command_by_keyboard(browser: &mut Browser) {
-    browser.evaluate("document.activeElement.blur()");
-    wait_until("the key Tab leads to the button", SHOWN_MAX, || {
-        browser.press("Tab");
-        let there = browser.evaluate("document.activeElement.id");
-        if there == "freeze" { Ok(()) } else { Err(there.to_string()) }
-    });
-    browser.press("Enter");
-    browser.write("it's a drill");
-    let wanted = r"mesh30k freeze --scope global --reason 'it'\''s a drill' --minutes 60 --api http://127.0.0.1:";
-    browser.wait_for_text("#order-command", SHOWN_MAX, |text| text.starts_with(wanted));
-    browser.press("Escape");
-    browser.wait_for_text("dialog:not([open]) h2", SHOWN_MAX, |text| text == "Freeze");
+/// Means over rounds: what node 1 takes of a core, and who acts within 10 ms of T by true time.
+#[derive(Debug, Default)]
+struct Cost {
+    core_percent: f64,
+    arrived_percent: f64,
+}
+
+impl Cost {
+    fn add(&mut self, mesh: &mut TestMesh, rounds: u32) {
+        let before = centiseconds(mesh.pid(1));
+        thread::sleep(WINDOW);
+        self.core_percent += (centiseconds(mesh.pid(1)) - before) / WINDOW.as_secs_f64() / f64::from(rounds);
+        let nodes: Vec<ApiClient> = mesh.numbers().into_iter().map(|number| mesh.api(number)).collect();
+        let order = EventOrder::cascade(Strategy::Hold);
+        let (started, report) = events::run(&mesh.wallet(OPERATOR, 1), &order, RETURN_MAX).unwrap();
+        let releases = events::truth(&nodes, started.id).unwrap().unwrap();
+        let within = releases.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+        self.arrived_percent += 100.0 * within as f64 / report.enrolled as f64 / f64::from(rounds);
+    }
+}
+
+/// Processor time of a process, its own and the kernel's.
+fn centiseconds(pid: u32) -> f64 {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<f64>().unwrap()).sum()
+}
+
+fn script(name: &str) -> Option<Command> {
+    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")));
+    if !cache.is_some_and(|cache| cache.join("mesh30k/browser/complete").is_file()) {
+        eprintln!("NOT TESTED: the page, for Chromium or Playwright is not here (.tools/browser.sh)");
+        return None;
+    }
+    let mut command = Command::new("node");
+    command.arg("--test-reporter=spec").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("page").join(name));
+    Some(command)
+}
+
+fn drive(mut script: Command, mut mesh: TestMesh) {
+    let status = script.arg(program()).arg(&mesh.layout().dir).arg(mesh.pid(1).to_string()).status().unwrap();
+    assert!(status.success(), "{script:?} failed; its report is above");
 }

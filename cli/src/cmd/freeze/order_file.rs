@@ -16,23 +16,18 @@ use crate::files::{create, read_json, replace};
 use crate::output::{json, line, note};
 use crate::session::Session;
 
-/// The first signature. Its signer's account pays, and its next nonce makes the order count once.
+/// The first signature.
 pub(super) fn begin(session: &Session, wallet: &Wallet, op: Operation, valid_until: TimeMs, path: &Path) -> Result<()> {
-    let valid_until = if let Operation::Freeze(freeze) = &op { valid_until.min(freeze.until) } else { valid_until };
-    let nonce = wallet.row()?.next_nonce;
-    let order = Transaction::new(wallet.context(), wallet.account(), nonce, valid_until, FEE_LIMIT_DEFAULT, op);
-    sign(session, wallet, order.sign(&[]), path, create)
+    sign(session, wallet, unsigned(wallet, op, valid_until)?, path, create)
 }
 
 /// A further signature, for an order of the kind that `command` names and for nothing else.
 pub(super) fn countersign(session: &Session, key: &str, path: &Path, command: &str) -> Result<()> {
     let order: SignedTransaction = read_json(path, MAX_TRANSACTION_BYTES as u64, "an order to freeze or thaw")?;
+    let kind = order.tx.op.name();
+    let what = describe(&order.tx.op).filter(|_| kind == command);
     // Before the passphrase is asked for.
-    note(visible(&match (&order.tx.op, command) {
-        (Operation::Freeze(op), "freeze") => format!("Freeze {} until {}: {}", op.scope, op.until, op.reason),
-        (Operation::Thaw(op), "thaw") => format!("Thaw {}: {}", op.scope, op.reason),
-        (other, _) => bail!(UsageError(format!("{} holds a {}, not a {command}", path.display(), other.name()))),
-    }));
+    note(what.ok_or_else(|| UsageError(format!("{} holds a {kind}, not a {command}", path.display())))?);
     sign(session, &session.wallet(key)?, order, path, replace)
 }
 
@@ -44,11 +39,42 @@ fn sign(
     path: &Path,
     write: fn(&Path, &str) -> Result<()>,
 ) -> Result<()> {
+    let missing = add_signature(wallet, &mut order)?;
+    if missing == 0 {
+        return submit(session, wallet, &order);
+    }
+    write(path, &text(&order)?)?;
+    if session.wants_json() {
+        return json(&json!({"id": order.id(), "missing_signatures": missing, "valid_until": order.tx.valid_until}));
+    }
+    line(lacking(&order, missing));
+    line(format!("Pass it on: mesh30k {} --sign {} --key NAME", order.tx.op.name(), path.display()));
+    Ok(())
+}
+
+/// A new order. The wallet's account pays, and its next nonce makes the order count once.
+pub(crate) fn unsigned(wallet: &Wallet, op: Operation, valid_until: TimeMs) -> Result<SignedTransaction> {
+    let valid_until = if let Operation::Freeze(freeze) = &op { valid_until.min(freeze.until) } else { valid_until };
+    let nonce = wallet.row()?.next_nonce;
+    Ok(Transaction::new(wallet.context(), wallet.account(), nonce, valid_until, FEE_LIMIT_DEFAULT, op).sign(&[]))
+}
+
+/// What whoever signs is shown, on one line; nothing of what is no freeze or thaw.
+pub(crate) fn describe(op: &Operation) -> Option<String> {
+    match op {
+        Operation::Freeze(op) => Some(format!("Freeze {} until {}: {}", op.scope, op.until, visible(&op.reason))),
+        Operation::Thaw(op) => Some(format!("Thaw {}: {}", op.scope, visible(&op.reason))),
+        _ => None,
+    }
+}
+
+/// Signs, and says how many signatures are still missing.
+pub(crate) fn add_signature(wallet: &Wallet, order: &mut SignedTransaction) -> Result<usize> {
     let (operators, key) = (wallet.client().genesis()?.operators, wallet.key().public());
     ensure!(operators.keys.contains(&key), RefusedError(format!("key {key} is no operator's; name yours with --key")));
     order.add_signature(wallet.key());
-    let void = |why: &dyn std::fmt::Display| RefusedError(format!("{why}; begin a new one with --out"));
-    let missing = match verify_order(&order, &operators, wallet.context(), wallet.now()) {
+    let void = |why: &dyn std::fmt::Display| RefusedError(format!("{why}; begin a new one"));
+    let missing = match verify_order(order, &operators, wallet.context(), wallet.now()) {
         Ok(_) => 0,
         Err(OrderError::BelowThreshold { valid, threshold }) => threshold - valid,
         Err(error) => bail!(void(&error)),
@@ -56,15 +82,14 @@ fn sign(
     // Nodes would obey such an order, and the ledger never record it.
     let is_spent = wallet.client().account(&order.tx.account)?.next_nonce > order.tx.nonce;
     ensure!(!is_spent, void(&"the order was carried out, or its first signer has sent something else since"));
-    if missing == 0 {
-        return submit(session, wallet, &order);
-    }
-    write(path, &format!("{:#}\n", serde_json::to_value(&order)?))?;
-    let valid_until = order.tx.valid_until;
-    if session.wants_json() {
-        return json(&json!({"id": order.id(), "missing_signatures": missing, "valid_until": valid_until}));
-    }
-    line(format!("Not in force yet: {missing} more must sign before {valid_until}."));
-    line(format!("Pass it on: mesh30k {} --sign {} --key NAME", order.tx.op.name(), path.display()));
-    Ok(())
+    Ok(missing)
+}
+
+/// What the file holds.
+pub(crate) fn text(order: &SignedTransaction) -> Result<String> {
+    Ok(format!("{:#}\n", serde_json::to_value(order)?))
+}
+
+pub(crate) fn lacking(order: &SignedTransaction, missing: usize) -> String {
+    format!("Not in force yet: {missing} more must sign before {}.", order.tx.valid_until)
 }

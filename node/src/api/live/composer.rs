@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mesh30k_api::accounts::AccountRow;
+use mesh30k_api::earnings::Earnings;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::{LiveMesh, LiveState};
 use mesh30k_api::mesh::MeshLayout;
@@ -28,6 +29,8 @@ const AGENTS_A_SECOND: usize = 15_000;
 const ASKED_SECTORS_MAX: usize = 10;
 /// A copy of such a sector says how its agents are for so long.
 const COPY_GOOD_US: i64 = 20_000_000;
+/// Blocks and transactions that are read for the earnings between two frames.
+const EARNINGS_BUDGET: usize = 500;
 
 /// What is kept between two frames.
 #[derive(Default)]
@@ -41,9 +44,21 @@ pub(super) struct Composer {
     read_at: Option<Height>,
     proposals: Vec<ProposalRow>,
     account: Option<AccountRow>,
+    counted_at: Option<Height>,
+    earnings: Option<Earnings>,
 }
 
 impl Composer {
+    /// Goes on with the earnings, if there are blocks to read.
+    pub(super) async fn count(&mut self, state: &ApiState) {
+        let is_complete = self.earnings.as_ref().is_some_and(|earnings| earnings.is_complete);
+        let height = Some(state.ledger().chain_status().tip.height);
+        if !is_complete || self.counted_at != height {
+            let read = state.live().0.earnings.read(state.ledger(), state.node(), EARNINGS_BUDGET).await;
+            (self.counted_at, self.earnings) = (height, read.unwrap_or_default());
+        }
+    }
+
     pub(super) fn state(&mut self, state: &ApiState) -> LiveState {
         let (status, member) = (status::look(state), state.member().ok());
         if self.read_at != Some(status.final_height) {
@@ -61,6 +76,7 @@ impl Composer {
             next_target_us: targets.first().map(|target| target.0),
             status,
             transactions: state.metrics().transactions_final.get(),
+            earnings: self.earnings.clone(),
             proposals: self.proposals.clone(),
             account: self.account.clone(),
         }

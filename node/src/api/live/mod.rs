@@ -9,22 +9,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aide::UseApi;
+use axum::Json;
 use axum::extract::State;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::stream;
+use mesh30k_api::earnings::Earnings;
 use mesh30k_core::time::TimeUs;
 use serde::Serialize;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::composer::Composer;
+use super::earnings::EarningsBook;
 use super::openapi::EventStream;
 use super::problem::ApiError;
 use super::state::ApiState;
 
 /// Streams at a time. They hold none of the places of other requests, for those are given back when an answer begins.
 const VIEWERS_MAX: usize = 32;
+/// Blocks and transactions that one request for the earnings reads.
+const REQUEST_BUDGET: usize = 20_000;
 /// Between two frames.
 const PACE: Duration = Duration::from_secs(1);
 /// The names of what a frame is made of, as the stream has them.
@@ -45,6 +50,7 @@ struct Inner {
     frames: watch::Sender<Frame>,
     places: Arc<Semaphore>,
     entered: Notify,
+    earnings: EarningsBook,
     stop: CancellationToken,
 }
 
@@ -57,7 +63,7 @@ impl LiveDesk {
     #[must_use]
     pub fn new(stop: CancellationToken) -> Self {
         let (frames, places) = (watch::Sender::default(), Arc::new(Semaphore::new(VIEWERS_MAX)));
-        Self(Arc::new(Inner { frames, places, entered: Notify::new(), stop }))
+        Self(Arc::new(Inner { frames, places, entered: Notify::new(), earnings: EarningsBook::default(), stop }))
     }
 
     /// One more who watches; none when there is no place left.
@@ -131,6 +137,11 @@ pub(super) async fn live(State(state): State<ApiState>) -> Result<UseApi<Respons
     .into())
 }
 
+pub(super) async fn earnings(State(state): State<ApiState>) -> Result<Json<Earnings>, ApiError> {
+    let earnings = state.live().0.earnings.read(state.ledger(), state.node(), REQUEST_BUDGET).await?;
+    earnings.map(Json).ok_or_else(|| ApiError::unavailable("this node is not registered yet; see /readyz"))
+}
+
 /// Composes for as long as somebody watches, until stopped.
 pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
     let desk = state.live();
@@ -153,6 +164,7 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
             Some(wait_us) => Duration::from_micros(wait_us.unsigned_abs()),
             None => {
                 composed = now;
+                composer.count(state).await;
                 desk.show(frame(state, &mut composer));
                 PACE
             }

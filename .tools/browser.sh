@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# What the tests of the page run: Playwright, axe and TypeScript. Needs npm and Chromium; does nothing when all is there.
+set -euo pipefail
+folder=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/browser
+packages=(playwright-core@1.66.1 axe-core@4.14.1 typescript@5.9.3 openapi-typescript@7.13.0)
+
+if ! command -v npm >/dev/null || ! command -v chromium chromium-browser google-chrome >/dev/null; then
+    rm -f "$folder/complete"
+    echo "browser: npm or Chromium is not installed (apt-get install npm chromium)" >&2
+    exit 1
+fi
+[ "$(cat "$folder/complete" 2>/dev/null)" != "${packages[*]}" ] || exit 0
+rm -rf "$folder"
+mkdir -p "$folder"
+npm install --prefix "$folder" --silent --no-audit --no-fund --ignore-scripts "${packages[@]}"
+echo "${packages[*]}" >"$folder/complete"

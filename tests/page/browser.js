@@ -1,0 +1,64 @@
+// Chromium by Playwright, from where .tools/browser.sh has put it.
+
+import assert from 'node:assert/strict';
+import { existsSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { homedir } from 'node:os';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+
+export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+export const tool = createRequire(`${process.env.XDG_CACHE_HOME ?? `${homedir()}/.cache`}/mesh30k/browser/`);
+const WAIT_MS = 45000;
+
+export function launch() {
+  const places = ['chromium', 'chromium-browser', 'google-chrome'].flatMap((name) => process.env.PATH.split(':').map((dir) => `${dir}/${name}`));
+  return tool('playwright-core').chromium.launch({ executablePath: places.find(existsSync), args: ['--disable-gpu', '--disable-quic'] });
+}
+
+/** A window of its own, with all that its pages asked for and complained about. */
+export async function newWindow(browser, options) {
+  const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, reducedMotion: 'reduce', ...options });
+  const [requests, complaints] = [[], []];
+  context.setDefaultTimeout(WAIT_MS);
+  context.on('request', (request) => requests.push(request.url()));
+  context.on('weberror', (error) => complaints.push(error.error().stack));
+  context.on('console', (message) => message.type() === 'error' && complaints.push(`${message.text()} ${message.location().url}`));
+  // To work on the page without compiling it in.
+  if (process.env.PAGE_FROM_DISK) {
+    const file = (url) => `${ROOT}node${new URL(url).pathname.replace(/^\/$/, '/page/index.html')}`;
+    await context.route(/:\d+\/(page\/.*|#.*)?$/, (route) => route.fulfill({ path: file(route.request().url()) }));
+  }
+  async function open(url) {
+    const page = await context.newPage();
+    await page.goto(url);
+    return page;
+  }
+  return { context, requests, complaints, open };
+}
+
+/** Tries until nothing is thrown; a failure says what was seen last. */
+export async function eventually(attempt, ms = WAIT_MS) {
+  for (const end = performance.now() + ms; ; await sleep(100)) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (performance.now() > end) throw error;
+    }
+  }
+}
+
+export const shows = (page, selector, words) => eventually(async () => assert.match(await page.textContent(selector), words));
+
+/** Fails with whatever axe finds, in light or dark. */
+export async function isAccessible(page) {
+  if (await page.evaluate(() => !window.axe)) await page.evaluate(tool('axe-core').source);
+  for (const colorScheme of ['dark', 'light']) {
+    await page.emulateMedia({ colorScheme });
+    // Messages replace elements under axe's hands; a true finding stays.
+    await eventually(async () => {
+      const found = await page.evaluate(async () => (await axe.run({ resultTypes: ['violations'], preload: false })).violations);
+      assert.deepEqual(found.flatMap(({ id, nodes }) => nodes.map((node) => `${colorScheme} ${id} ${node.html}: ${node.failureSummary}`)), []);
+    }, 10000);
+  }
+}

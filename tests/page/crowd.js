@@ -1,0 +1,56 @@
+// 30,000 made-up agents in the place of a node's own mesh.
+
+const [SECTORS, CLUSTERS, AGENTS] = [100, 10, 30];
+const times = (length, make) => Array.from({ length }, (_, nth) => make(nth));
+
+/** Opens a page whose stream ends after the first state; from then on `tell(name)` in it makes the next message. */
+export async function openCrowd({ context, open }, url) {
+  const cluster = (sector, index) => ({
+    cluster: `${sector}-${index}`,
+    agents: times(AGENTS, (nth) => (sector * CLUSTERS + index) * AGENTS + nth),
+    classes: 'ABCDE'.repeat(AGENTS / 5),
+    hosts: times(AGENTS, () => sector + 1),
+  });
+  const sectors = times(SECTORS, (sector) => ({ sector, clusters: times(CLUSTERS, (index) => cluster(sector, index)) }));
+  await context.route('**/v1/mesh/layout', (route) => route.fulfill({ json: { version: 'crowd', sectors } }));
+  await context.addInitScript(feign, messages());
+  const page = await open(url);
+  await page.getByText(/of 30.000 agents/).waitFor();
+  return page;
+}
+
+/** From each to the next a tenth of the cells changes. One node is gone, one cluster frozen. */
+function messages() {
+  let seed = 1;
+  const random = (below) => (seed = (seed * 48271) % 2147483647) % below;
+  const levels = times(SECTORS * CLUSTERS * AGENTS, () => 3 + random(4) + random(4));
+  const letter = (turn) => (level, at) =>
+    (Math.floor(at / 300) === 37 ? '!' : Math.floor(at / 30) === 642 ? '*' : String.fromCharCode(65 + level + (at % 20 === turn)));
+  return times(4, (turn) => JSON.stringify({
+    layout: 'crowd', cells: levels.map(letter(turn)).join(''), sources: times(SECTORS, () => 'copy'), classes: [],
+    coordinators: times(SECTORS, (nth) => nth + 1), leads: times(SECTORS * CLUSTERS, (nth) => Math.floor(nth / CLUSTERS) + 1),
+  }));
+}
+
+/** Runs in the page. */
+function feign(meshes) {
+  const real = new EventSource('/v1/live');
+  const first = new Promise((resolve) => real.addEventListener('state', ({ data }) => resolve(JSON.parse(data))));
+  let turn = 0;
+  window.EventSource = class extends EventTarget {
+    constructor() {
+      super();
+      first.then((state) => {
+        real.close();
+        window.tell = (name) => {
+          state.now_us += 1e6;
+          state.transactions += ++state.status.final_height % 7;
+          this.dispatchEvent(new MessageEvent(name, { data: name === 'mesh' ? meshes[++turn % meshes.length] : JSON.stringify(state) }));
+        };
+        ['state', 'mesh'].forEach(tell);
+      });
+    }
+
+    close() {}
+  };
+}

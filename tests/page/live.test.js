@@ -1,0 +1,190 @@
+// node live.test.js PROGRAM FOLDER PID: a network of 24 agents with long votes, and the process of its first node.
+
+import assert from 'node:assert/strict';
+import { after, afterEach, test } from 'node:test';
+import { eventually, isAccessible, launch, newWindow, shows } from './browser.js';
+import { openCrowd } from './crowd.js';
+import { network } from './network.js';
+
+const [program, folder, pid] = process.argv.slice(2);
+const net = network(program, folder);
+const [browser, url] = await Promise.all([launch(), net.dashboard('operator', 'alice')]);
+const { origin } = new URL(url);
+const screen = await newWindow(browser);
+// The browser's clock is a year ahead: no countdown may go by it.
+await screen.context.addInitScript(() => { Date.now = () => performance.timeOrigin + performance.now() + 365 * 864e5; });
+const own = await screen.open(net.api);
+const page = await screen.open(url);
+afterEach(() => page.keyboard.press('Escape'));
+after(() => browser.close().finally(net.end));
+
+async function pressByKeyboard(tab, name) {
+  await tab.getByRole('button', { name }).waitFor();
+  await eventually(async () => {
+    for (let stops = 0; stops < 30 && (await tab.evaluate(() => document.activeElement.textContent)) !== name; stops += 1) await tab.keyboard.press('Tab');
+    await tab.keyboard.press('Enter');
+    assert.ok(await tab.isVisible('dialog'), `Tab does not lead to ${name}`);
+  });
+}
+
+test('only the token signs, and only from its own page', async () => {
+  for (const tab of [own, page]) await shows(tab, '#mesh-sum', /^24 of 24 agents are up$/);
+  assert.equal(page.url(), `${origin}/`);
+  const authorization = `Bearer ${url.split('=')[1]}`;
+  const freeze = { freeze: { scope: 'global', reason: 'theft', minutes: 1 } };
+  const status = async (headers, key = 'operator', order = freeze) =>
+    (await fetch(`${origin}/signer/execute`, { method: 'POST', headers, body: JSON.stringify({ key, order }) })).status;
+  assert.deepEqual([await status({}), await status({ authorization: `${authorization}0` })], [401, 401]);
+  assert.equal(await status({ authorization, origin: net.api }), 403);
+  for (const key of ['alice', 'bob']) assert.equal(await status({ authorization }, key), 422);
+  assert.equal(await status({ authorization }, 'alice', { transfer: {} }), 422);
+  assert.deepEqual((await (await fetch(`${origin}/signer`)).json()).keys, []);
+  assert.deepEqual(await net.get('/v1/freezes'), []);
+});
+
+test('an event started here has the histogram of the API', async () => {
+  await eventually(() => net.run('event', 'plan'));
+  await page.getByRole('button', { name: 'Start an event…' }).click();
+  await shows(page, '#order-said', /\d+ agents act .* are expected within 10 ms of T/);
+  assert.deepEqual(await net.get('/v1/events'), [], 'a preview starts nothing');
+  await page.click('#order-go');
+  await shows(page, '#event-body', /agents acted within 10 ms of T/);
+  // Late answers may correct the report.
+  await eventually(async () => {
+    const [{ errors, enrolled }] = await net.get('/v1/events');
+    const within = (from, to) => errors.filter((row) => (row.from_us ?? -Infinity) >= from * 1000 && (row.to_us ?? Infinity) <= to * 1000)
+      .reduce((sum, row) => sum + row.count, 0);
+    const wanted = (words) => {
+      const [one, other] = words.replaceAll('−', '-').match(/-?\d+/g) ?? [];
+      if (!one) return enrolled - within(-Infinity, Infinity);
+      return other ? within(one, other) : words.endsWith('late') ? within(one, Infinity) : within(-Infinity, -one);
+    };
+    const [ranges, table, bars] = await Promise.all(['tbody th', 'td', '.value'].map((part) => page.locator(`figure ${part}`).allTextContents()));
+    assert.deepEqual([table.map(Number), bars], [ranges.map(wanted), table]);
+    assert.equal(table.reduce((sum, one) => sum + Number(one), 0), enrolled);
+  });
+});
+
+test('a vote is cast, and its title stays text', async () => {
+  await net.run('gov', 'propose', '<img src=//example.org>', 'hold_margin_ms=40', '--key', 'bob');
+  await shows(page, '#votes', /1\. <img src=\/\/example.org>.*No vote yetEnds in [1-9]/);
+  await page.getByRole('button', { name: 'Vote on 1' }).click();
+  await page.getByLabel('Key').selectOption('alice');
+  await page.getByLabel('Choice').selectOption('no');
+  await shows(page, '#order-said', /alice votes no/);
+  await page.click('#order-go');
+  await shows(page, '#votes', /\d+ % no/);
+  const { yes, no } = await net.get('/v1/proposals/1');
+  assert.ok(no > 0 && yes === 0);
+});
+
+test('freeze and thaw by keyboard alone', async () => {
+  async function order(button, reason) {
+    await page.locator('dialog').waitFor({ state: 'hidden' });
+    await pressByKeyboard(page, button);
+    await page.keyboard.type(reason);
+    await shows(page, '#order-said', new RegExp(`${reason}With your signature it is in force at once`));
+    await page.keyboard.press('Enter');
+  }
+  await order('Freeze…', '<b>drill</b>');
+  await shows(page, '#troubles', /<b>drill<\/b>/);
+  await shows(page, '#mesh-sum', /^0 of 24/);
+  await isAccessible(page);
+  await order('Thaw…', 'over');
+  await shows(page, '#mesh-sum', /^24 of 24/);
+  await eventually(async () => assert.doesNotMatch(await page.textContent('#troubles'), /drill/));
+});
+
+test("the node's own page gives the finished command", async () => {
+  await pressByKeyboard(own, 'Freeze…');
+  await own.keyboard.type("it's a drill");
+  assert.equal(await own.textContent('#order-command'), `mesh30k freeze --scope global --reason 'it'\\''s a drill' --minutes 60 --api ${net.api}`);
+  await isAccessible(own);
+  await own.keyboard.press('Escape');
+  assert.ok(await own.isHidden('dialog'));
+});
+
+test('an attached agent sits in a council, and what it earns is shown', async () => {
+  net.start('agent', 'attach', 'ada', '--', 'echo', '<i>no</i>');
+  const plan = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' };
+  await eventually(async () => assert.equal((await fetch(`${net.api}/v1/councils/plan`, plan)).status, 200));
+  await page.getByRole('button', { name: 'Ask a council…' }).click();
+  await page.getByLabel('When').selectOption('in 3 seconds');
+  await page.getByLabel('Question').fill('Is 91 prime?');
+  await shows(page, '#order-said', /A council of 1/);
+  await page.click('#order-go');
+  await shows(page, '#council', /<i>no<\/i>1 of 1: ada/);
+
+  await net.run('task', 'run', 'run', '--text', 'Is it?', '--key', 'bob');
+  await shows(page, '#node-tiles', /Tasks paid1 part/);
+  const [{ total }, { uses: [used] }] = [await net.get('/v1/earnings'), await net.get('/v1/carbon/report')];
+  assert.deepEqual([total.energy_mj, total.carbon_ug], [used.energy_mj, used.carbon_ug]);
+  assert.ok(total.income_uftns > 0 && total.income_uftns <= used.base_uftns, JSON.stringify([total, used]));
+  await shows(page, '.countries', /United States my node\d+ g/);
+});
+
+test('it fits a phone', async () => {
+  await page.setViewportSize({ width: 360, height: 740 });
+  await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360));
+  await isAccessible(page);
+});
+
+test('eight tabs load, for hidden ones give their connection back', async () => {
+  const tabs = [];
+  // A browser without a screen hides no tab by itself.
+  const hide = () => Object.defineProperty(document, 'hidden', { value: true }).dispatchEvent(new Event('visibilitychange'));
+  while (tabs.length < 7) {
+    tabs.push(await screen.open(net.api));
+    await shows(tabs.at(-1), '#who', /node 1/);
+    await tabs.at(-1).evaluate(hide);
+  }
+  await Promise.all(tabs.map((tab) => tab.close()));
+});
+
+test('30,000 agents take under 8 ms a frame, and memory stays flat over 10,000 messages', async (context) => {
+  const apart = await newWindow(browser);
+  const crowd = await openCrowd(apart, net.api);
+  const tools = await apart.context.newCDPSession(crowd);
+  // Processor time, which a stalled machine does not lengthen.
+  await tools.send('Performance.enable', { timeDomain: 'threadTicks' });
+  const metrics = async () => Object.fromEntries((await tools.send('Performance.getMetrics')).metrics.map(({ name, value }) => [name, value]));
+  // As a node sends them: the cells with every third state.
+  const play = (messages) => crowd.evaluate(async (messages) => {
+    for (let nth = 1; nth <= messages; nth += 1) {
+      tell(nth % 4 ? 'state' : 'mesh');
+      if (nth % 100 === 0) await new Promise(requestAnimationFrame);
+    }
+  }, messages);
+  const kept = () => tools.send('HeapProfiler.collectGarbage').then(metrics);
+  await play(500);
+  const before = await kept();
+  await play(10000);
+  const later = await kept();
+  const frames = 60;
+  await crowd.evaluate(async (left) => {
+    for (; left > 0; left -= 1) await new Promise(requestAnimationFrame).then(() => tell('mesh'));
+  }, frames);
+  const frameMs = (1000 * ((await metrics()).TaskDuration - later.TaskDuration)) / frames;
+  const [heap, nodes] = ['JSHeapUsedSize', 'Nodes'].map((name) => later[name] - before[name]);
+  const seen = `${frameMs.toFixed(1)} ms a frame; a heap of ${before.JSHeapUsedSize} bytes grew by ${heap}, ${before.Nodes} DOM nodes by ${nodes}`;
+  context.diagnostic(seen);
+  assert.ok(frameMs < 8 && heap < 500_000 && nodes < 1000, seen);
+  assert.deepEqual(apart.complaints, []);
+  await apart.context.close();
+});
+
+test('the node is killed, comes back, and stops when it is told to', async () => {
+  assert.deepEqual(screen.complaints, []);
+  process.kill(Number(pid), 'SIGKILL');
+  for (const tab of [own, page]) await shows(tab, '#troubles', /node does not answer/);
+  const node = net.start('node', 'run', '--config', net.nodes[0].config, '--set', 'log.level=error');
+  for (const tab of [own, page]) await shows(tab, 'body:not([data-stale]) #node-tiles', /Tasks paid1 part/);
+  node.kill('SIGTERM');
+  await eventually(() => assert.equal(node.exitCode, 0));
+  await shows(page, '#health', /No answer/);
+  assert.deepEqual(screen.complaints.filter((text) => !text.startsWith('Failed to load resource')), []);
+});
+
+test('no request leaves loopback', () => {
+  assert.deepEqual(new Set(screen.requests.map((request) => new URL(request).origin)), new Set([net.api, origin]));
+});

@@ -1,0 +1,33 @@
+// A local network that runs, and commands at its first node.
+
+import { execFile, spawn } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { createInterface } from 'node:readline';
+import { promisify } from 'node:util';
+
+export function network(program, folder) {
+  const { nodes } = JSON.parse(readFileSync(`${folder}/layout.json`));
+  const api = `http://${nodes[0].api}`;
+  const flags = ['--api', api, '--keys', `${folder}/keys`, '--passphrase-file', `${folder}/passphrase`, '--json'];
+  const env = { PATH: process.env.PATH, HOME: folder };
+  const children = [];
+  const end = () => children.forEach((child) => child.kill('SIGKILL'));
+  process.on('exit', end);
+
+  function start(...words) {
+    children.push(spawn(program, [...flags, ...words], { env, stdio: ['ignore', 'pipe', 'inherit'] }));
+    return children.at(-1);
+  }
+
+  async function dashboard(...keys) {
+    const { stdout } = start('dashboard', ...keys.flatMap((key) => ['--key', key]));
+    for await (const line of createInterface(stdout)) return JSON.parse(line).url;
+    throw new Error('the dashboard ended without an address');
+  }
+
+  return {
+    api, nodes, start, dashboard, end,
+    run: (...words) => promisify(execFile)(program, [...flags, ...words], { env }),
+    get: async (path) => (await fetch(api + path)).json(),
+  };
+}

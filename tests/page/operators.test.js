@@ -1,0 +1,45 @@
+// node operators.test.js PROGRAM FOLDER: a network of 5 agents in which `operator` and `alice` must both sign.
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { launch, newWindow, shows } from './browser.js';
+import { network } from './network.js';
+
+const [program, folder] = process.argv.slice(2);
+const net = network(program, folder);
+const [browser, ...urls] = await Promise.all([launch(), net.dashboard('operator'), net.dashboard('alice')]);
+const [first, second] = await Promise.all(urls.map((await newWindow(browser)).open));
+after(() => browser.close().finally(net.end));
+
+async function begin(button) {
+  await first.getByRole('button', { name: button }).click();
+  await shows(first, '#order-effect', /5 agents.*2 operators must sign/);
+  await first.getByLabel('Why').fill('drill');
+  await shows(first, '#order-said', /1 more must sign/);
+  const [download] = await Promise.all([first.waitForEvent('download'), first.click('#order-go')]);
+  await shows(first, '#order-said', /Not in force yet/);
+  await first.keyboard.press('Escape');
+  return download.path();
+}
+
+async function offer(page, file, answer) {
+  await page.keyboard.press('Escape');
+  await page.getByRole('button', { name: 'Freeze…' }).click();
+  await page.getByRole('button', { name: 'I was sent a file…' }).click();
+  await page.getByLabel('File').setInputFiles(file);
+  await shows(page, '#order-said', answer);
+}
+
+test('a freeze goes from page to page, a thaw from page to terminal', async () => {
+  for (const page of [first, second]) await shows(page, '#mesh-sum', /^5 of 5/);
+  const freeze = await begin('Freeze…');
+  await offer(second, `${folder}/layout.json`, /no order to freeze or thaw/);
+  await offer(second, freeze, /^Freeze global until .*: drill.*in force at once/);
+  assert.deepEqual(await net.get('/v1/freezes'), [], 'neither one signature nor a preview freezes');
+  await second.click('#order-go');
+  await second.locator('dialog').waitFor({ state: 'hidden' });
+  await shows(first, '#mesh-sum', /^0 of 5/);
+  await net.run('thaw', '--sign', await begin('Thaw…'), '--key', 'alice');
+  await shows(first, '#mesh-sum', /^5 of 5/);
+  await offer(second, freeze, /was carried out/);
+});

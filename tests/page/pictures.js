@@ -1,0 +1,85 @@
+// node tests/page/pictures.js PROGRAM [FLAGS OF `testnet up`]: starts a local mesh, hurts it, and takes docs/figures/page-*.png.
+// Needs .tools/browser.sh, pngquant and the font Inter.
+
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { ROOT, eventually, launch, newWindow, shows } from './browser.js';
+import { openCrowd } from './crowd.js';
+import { network } from './network.js';
+
+const [program, ...flags] = process.argv.slice(2);
+const browser = await launch();
+const screen = await newWindow(browser, { viewport: { width: 1440, height: 1000 } });
+
+async function take(name, page, colorScheme, fullPage = false, part = page) {
+  await page.emulateMedia({ colorScheme });
+  await page.mouse.move(0, 0);
+  const input = await part.screenshot({ fullPage, style: '#notice { display: none }' });
+  writeFileSync(`${ROOT}docs/figures/page-${name}.png`, execFileSync('pngquant', ['--nofs', '--strip', '128', '-'], { input }));
+}
+
+/** Runs `scene` with a mesh that has just been started, and with the address of its dashboard once the demo is over. */
+async function withMesh(size, scene) {
+  const home = mkdtempSync(`${tmpdir()}/mesh30k-pictures-`);
+  const up = spawn(program, ['testnet', 'up', '--dir', `${home}/net`, ...size], { env: { HOME: home }, stdio: ['ignore', 'pipe', 'inherit'] });
+  const ended = new Promise((resolve) => up.on('exit', resolve));
+  let said = '';
+  up.stdout.on('data', (text) => { said += text; });
+  try {
+    const net = await eventually(() => network(program, `${home}/net`));
+    await scene(net, () => eventually(() => said.match(/http\S+#token=\w+/)?.[0] ?? assert.fail(said), 600_000));
+  } finally {
+    await Promise.all(screen.context.pages().map((page) => page.close()));
+    up.kill('SIGINT');
+    await ended;
+    rmSync(home, { recursive: true });
+  }
+}
+
+await withMesh(flags, async (net, dashboard) => {
+  await eventually(() => fetch(net.api));
+  const page = await screen.open(net.api);
+  await shows(page, '#mesh-sum', /of [1-9]/);
+  await take('first-minute', page, 'light');
+  await page.goto(await dashboard());
+  await net.run('event', 'cascade');
+  await net.run('gov', 'propose', 'More time to get ready', 'hold_margin_ms=60', '--key', 'alice');
+  await net.run('gov', 'vote', '2', 'no', '--key', 'bob');
+  await shows(page, '#votes', /% no/);
+  await take('dark', page, 'dark');
+  await take('light', page, 'light', true);
+
+  await page.setViewportSize({ width: 390, height: 1300 });
+  await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390));
+  await take('phone', page, 'dark');
+  await page.setViewportSize({ width: 1440, height: 800 });
+  await page.click('#freeze');
+  await page.selectOption('[name=scope]', 'sector:1');
+  await page.getByLabel('Why').fill('A model answers nonsense');
+  await shows(page, '#order-said', /at once/);
+  await take('order', page, 'light', false, page.locator('dialog'));
+  await page.click('#order-go');
+  await shows(page, '#legend', /frozen/);
+  await page.locator('dialog').waitFor({ state: 'hidden' });
+  await take('frozen', page, 'dark');
+  await net.run('thaw', '--scope', 'sector:1', '--reason', 'mended');
+
+  // Held, for the network starts again what ends.
+  const pids = net.nodes.slice(-2).map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
+  pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
+  await shows(page, '#legend', /gone/);
+  await shows(page, '#health', /trouble|warning/);
+  await take('broken', page, 'light', true);
+  pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
+});
+
+await withMesh(['--nodes', '1', '--agents', '5'], async (net, dashboard) => {
+  const page = await screen.open(await dashboard());
+  await shows(page, '#node-tiles', /5 of 5/);
+  await take('small', page, 'light');
+  const crowd = await openCrowd(screen, net.api);
+  await take('30000', crowd, 'dark', false, crowd.locator('#mesh'));
+});
+await browser.close();

@@ -1,0 +1,36 @@
+// The page's scripts against the API's description.
+
+import assert from 'node:assert/strict';
+import { readFileSync, readdirSync } from 'node:fs';
+import { test } from 'node:test';
+import { ROOT, tool } from './browser.js';
+
+const [ts, openapi] = [tool('typescript'), tool('openapi-typescript')];
+const PAGE = `${ROOT}node/page/`;
+const OPTIONS = {
+  allowJs: true, checkJs: true, noEmit: true, strictNullChecks: true, noUnusedLocals: true, skipLibCheck: true, types: [],
+  target: ts.ScriptTarget.ES2023, module: ts.ModuleKind.ESNext, moduleResolution: ts.ModuleResolutionKind.Bundler,
+};
+const description = () => JSON.parse(readFileSync(`${ROOT}docs/openapi.json`));
+
+async function errors(api) {
+  const types = openapi.astToString(await openapi.default(api));
+  const host = ts.createCompilerHost(OPTIONS);
+  host.readFile = (path) => (path === `${PAGE}api.d.ts` ? types : ts.sys.readFile(path));
+  host.fileExists = (path) => host.readFile(path) !== undefined;
+  const files = readdirSync(PAGE).filter((name) => /\.[jt]s$/.test(name)).map((name) => PAGE + name);
+  return ts.formatDiagnostics(ts.getPreEmitDiagnostics(ts.createProgram(files, OPTIONS, host)), host);
+}
+
+test('the page reads only what the API describes', async () => assert.equal(await errors(description()), ''));
+
+test('a field that is taken from an answer is missed', async () => {
+  const api = description();
+  const taken = {
+    LiveState: 'next_target_us', LiveMesh: 'leads', MeshLayout: 'sectors', Trouble: 'advice', PaidWork: 'carbon_ug', ProposalRow: 'veto',
+    ReleaseErrorRow: 'from_us', IntensityAnswer: 'hosts', AnswerGroup: 'answer', BreakerRow: 'scope', FigureRow: 'met', Operators: 'threshold',
+  };
+  for (const [type, field] of Object.entries(taken)) delete api.components.schemas[type].properties[field];
+  const found = await errors(api);
+  for (const field of Object.values(taken)) assert.match(found, new RegExp(`Property '${field}' does not exist`));
+});
