@@ -65,7 +65,10 @@ export function arrange(mesh, width, height, label, pitchMax) {
     if (found && (!best || waste < best.waste)) best = { ...found, waste };
   }
   // Larger than any mesh the ledger allows on this screen: it is as high as it has to be.
-  return best ?? at(2, Infinity);
+  const plan = best ?? at(2, Infinity);
+  // What is left of the width goes between the sectors, within reason.
+  const more = plan.columns > 1 ? Math.min(2 * plan.street, Math.floor((width - plan.width) / (plan.columns - 1))) : 0;
+  return { ...plan, street: plan.street + more, width: plan.width + more * (plan.columns - 1), height: plan.height + more * (plan.lines - 1) };
 }
 
 function fit({ pitch, across, down, most, sectors, width, height, label }) {
@@ -76,14 +79,16 @@ function fit({ pitch, across, down, most, sectors, width, height, label }) {
     const rows = Math.ceil(most / abreast);
     const sectorWidth = abreast * across * pitch + (abreast - 1) * alley;
     const sectorHeight = rows * down * pitch + (rows - 1) * alley + label;
-    const columns = Math.min(sectors, Math.floor((width + street) / (sectorWidth + street)));
-    if (columns < 1) continue;
-    const lines = Math.ceil(sectors / columns);
+    const room = Math.floor((width + street) / (sectorWidth + street));
+    if (room < 1) continue;
+    // Lines of equal length: a short last one looks like sectors that are missing.
+    const lines = Math.max(1, Math.ceil(sectors / room));
+    const columns = Math.max(1, Math.ceil(sectors / lines));
     const total = lines * sectorHeight + (lines - 1) * street;
     const gaps = rows * abreast - most;
     if (total <= height && (!best || gaps < best.gaps || (gaps === best.gaps && total < best.height))) {
       const used = Math.min(sectors, columns) * (sectorWidth + street) - street;
-      best = { pitch, alley, street, across, down, abreast, columns, sectorWidth, sectorHeight, label, width: used, height: total, gaps };
+      best = { pitch, alley, street, across, down, abreast, columns, lines, sectorWidth, sectorHeight, label, width: used, height: total, gaps };
     }
   }
   return best;

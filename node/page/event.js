@@ -1,7 +1,7 @@
 // The last event and the ones before it: how close to T everybody was.
 
 import { CLASSES } from './mesh.js';
-import { at, clock, count, draw, element, percent, plural, say, shape } from './text.js';
+import { at, clock, count, draw, element, percent, plural, say, sentence, shape } from './text.js';
 
 /**
  * Edges of the bars, in microseconds: equally wide around T, so that their heights can be compared. Each is an edge of the node's own
@@ -10,7 +10,9 @@ import { at, clock, count, draw, element, percent, plural, say, shape } from './
 const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000, 6000, 8000, 10000, 20000, 50000];
 /** The same for a phone. */
 const COARSE = [-10000, -5000, 0, 5000, 10000];
-const COARSE_BELOW_PX = 560;
+const COARSE_BELOW_PX = 760;
+const HELD = 'Held: those who were asked got ready early and waited for T.';
+const THROWN = 'Thrown: sent so as to land at T, with nobody waiting for it. Holding is more precise.';
 const BAND_US = 10000;
 const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
@@ -19,6 +21,8 @@ let events = [];
 /** The event that somebody chose to see; without one it is the last that is over. */
 let picked;
 
+/** @param {Api['EventReport']} event */
+const isGood = (event) => event.estimated_within_10ms > 0.9 * event.enrolled;
 const last = () => events.find((one) => one.state === 'complete') ?? events[0];
 
 /** @param {Api['EventReport'][]} news */
@@ -56,10 +60,10 @@ function headline(event) {
     event.transit ? `${count(event.transit)} never answered` : '',
     event.hedged ? `${plural(event.hedged, 'standby', 'standbys')} sent` : '',
   ].filter(Boolean).join(', ');
-  return element('p', { class: 'headline' },
+  return element('p', { class: 'headline', 'data-severity': isGood(event) ? 'none' : 'warn' },
     element('b', {}, percent(event.estimated_within_10ms, event.enrolled)),
     element('span', {}, `${count(event.estimated_within_10ms)} of ${plural(event.enrolled, 'agent')} acted within 10 ms of T, as the mesh estimates it.`,
-      rest ? element('small', {}, ` ${rest[0].toUpperCase()}${rest.slice(1)}.`) : ''));
+      element('small', {}, event.thrown ? THROWN : HELD, ' ', sentence(rest))));
 }
 
 /**
@@ -115,10 +119,12 @@ function histogram(event, width) {
     drawing.append(shape('text', { class: isT ? 'tick t' : 'tick', x: left(place + 1), y: HEIGHT - 8 }, isT ? 'T' : `${edge(us)}${Math.abs(us) === BAND_US ? ' ms' : ''}`));
     if (isT) drawing.append(shape('line', { class: 't', x1: left(place + 1), x2: left(place + 1), y1: 0, y2: floor }));
   });
-  drawing.append(
-    shape('text', { class: 'tick end', x: 2, y: HEIGHT - 8 }, 'early'),
-    shape('text', { class: 'tick', x: left(sums.length - 1) + step / 2, y: HEIGHT - 8 }, 'never'));
-  if (edges === FINE) drawing.append(shape('text', { class: 'tick', x: left(edges.length) + step * 0.75, y: HEIGHT - 8 }, 'late'));
+  const word = (x, text) => drawing.append(shape('text', { class: 'tick', x, y: HEIGHT - 8 }, text));
+  word(left(sums.length - 1) + step / 2, 'never');
+  if (edges === FINE) {
+    word(step * 0.3, 'early');
+    word(left(edges.length) + step * 0.7, 'late');
+  }
   const rows = sums.map((sum, place) => [place === sums.length - 1 ? 'never, or nobody knows when' : range(edges, place), sum]).filter(([, sum]) => sum);
   return element('figure', {}, drawing, table('When agents acted, against T', ['against T', 'agents'], rows, 'unseen'));
 }
@@ -154,8 +160,8 @@ function strip(shown) {
       const button = element('button', { type: 'button', 'aria-pressed': row === shown ? 'true' : 'false' },
         shape('svg', { viewBox: '0 0 10 24', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
           shape('rect', { class: 'track', width: 10, height: 24 }),
-          shape('rect', { class: share > 0.9 ? 'bar-in' : 'bar-out', y: 24 - 24 * share, width: 10, height: 24 * share })),
-        element('span', {}, clock(row.at_us)), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
+          shape('rect', { class: isGood(row) ? 'bar-in' : 'bar-out', y: 24 - 24 * share, width: 10, height: 24 * share })),
+        element('span', {}, clock(row.at_us), row.thrown && ' thrown'), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
       button.addEventListener('click', () => {
         picked = row === last() ? null : row.event;
         render();

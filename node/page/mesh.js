@@ -79,7 +79,7 @@ function arrangeAgain() {
   if (!mesh || !stage.clientWidth) return;
   const width = stage.clientWidth;
   // A small mesh leaves room for what happened in it; a large one needs the room itself.
-  const height = Math.max(260, innerHeight * (mesh.agents > 3000 ? 0.55 : 0.38));
+  const height = Math.max(260, Math.min(width, innerHeight) * (mesh.agents > 3000 ? 0.55 : 0.34));
   const dots = devicePixelRatio || 1;
   scale = width * height * dots * dots > PIXELS_MAX ? 1 : dots;
   const label = mesh.sectors.length > 1 && mesh.sectors.length <= NAMED_SECTORS ? LABEL_PX : 0;
@@ -127,7 +127,7 @@ function legend(sums) {
   draw(at('legend'), [shown, isPartly], () => [
     ...shown.map(([state, word, sum]) =>
       element('li', { 'data-state': state }, element('i', { 'aria-hidden': 'true' }), `${word} `, element('b', {}, count(sum)),
-        state === 'works' ? element('span', { class: 'ramp' }, '2 ms', element('i', { 'aria-hidden': 'true' }), '2 s to answer') : null)),
+        state === 'works' ? element('span', { class: 'ramp' }, 'answers in 2 ms', element('i', { 'aria-hidden': 'true' }), '2 s') : null)),
     isPartly ? element('li', {}, 'Paler: counted, not known one by one') : null,
   ].filter(Boolean));
 }

@@ -34,6 +34,7 @@ function messages() {
 
 /** Runs in the page. */
 function feign(meshes) {
+  if (location.protocol === 'about:') return;
   const real = new EventSource('/v1/live');
   const first = new Promise((resolve) => real.addEventListener('state', ({ data }) => resolve(JSON.parse(data))));
   let turn = 0;

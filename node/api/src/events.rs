@@ -89,6 +89,9 @@ pub struct EventReport {
     /// It had no common instant: T is when it was sent, and the errors say how long the agents took.
     #[serde(default)]
     pub at_once: bool,
+    /// It was sent so as to land at T, and nobody held it until then.
+    #[serde(default)]
+    pub thrown: bool,
     /// Everybody enrolled at dispatch.
     pub enrolled: u64,
     /// READY at T.

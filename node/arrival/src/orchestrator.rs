@@ -169,7 +169,9 @@ impl Orchestrator {
         }
         let (target, expires) = (event.event.target, event.event.expires());
         let (answers, at_once) = (Vec::new(), event.event.strategy == Strategy::AtOnce);
-        let entry = ReportEntry { target, at_once, expires, enrolled, aggregate: None, answers, cancelled: false };
+        let thrown = event.event.strategy == Strategy::Throw;
+        let entry =
+            ReportEntry { target, at_once, thrown, expires, enrolled, aggregate: None, answers, cancelled: false };
         context.shared.open_report(id, entry, now.mesh);
         context.shared.metrics.cascades.inc();
         let prepare = Prepare { deadline: event.event.deadline, event, sent_at: now.mesh };

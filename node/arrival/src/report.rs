@@ -18,6 +18,7 @@ pub(super) const REPORTS_MAX: usize = 256;
 pub(super) struct ReportEntry {
     pub(super) target: TimeUs,
     pub(super) at_once: bool,
+    pub(super) thrown: bool,
     pub(super) expires: TimeUs,
     pub(super) enrolled: [u32; 6],
     pub(super) aggregate: Option<AggregatedAck>,
@@ -138,6 +139,7 @@ impl ReportEntry {
             state: state.to_owned(),
             at_us: self.target.0,
             at_once: self.at_once,
+            thrown: self.thrown,
             enrolled: counts.enrolled(),
             ready: counts.ready,
             transit: counts.transit,
@@ -171,6 +173,7 @@ mod tests {
     fn an_event_that_may_come_again_is_never_forgotten_for_another() {
         let entry = |expires| ReportEntry {
             at_once: false,
+            thrown: false,
             target: TimeUs(expires),
             expires: TimeUs(expires),
             enrolled: [1; 6],
@@ -197,6 +200,7 @@ mod tests {
     fn before_the_first_summary_everybody_enrolled_is_in_transit() {
         let entry = ReportEntry {
             at_once: false,
+            thrown: false,
             target: TimeUs(1_000),
             expires: TimeUs(5_000),
             enrolled: [3, 0, 2, 0, 0, 0],

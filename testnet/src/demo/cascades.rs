@@ -152,7 +152,8 @@ pub fn run(stage: &Stage<'_>, done: &mut Vec<Cascade>) -> Result<()> {
         .console
         .line(&line(["strategy", "T after", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned)));
     for _ in 0..ROUNDS {
-        for strategy in [Strategy::Hold, Strategy::Throw] {
+        // Hold last: the page goes on showing the last event.
+        for strategy in [Strategy::Throw, Strategy::Hold] {
             stage.stop.check()?;
             let cascade = one(stage, strategy, &by_class)?;
             show_line(stage, &cascade);
