@@ -5,9 +5,10 @@
 
 use crate::attached::AgentName;
 use crate::freeze::ActiveFreezes;
+use crate::health::{HealthView, Restricted};
 use crate::registry::{Capabilities, EnergySource, Impedance, Order, Query, Record, RegistryView};
 use crate::time::MeshTimeUs;
-use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Region};
+use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Region, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 
 const PPM: u128 = 1_000_000;
@@ -72,6 +73,9 @@ pub enum PlacementError {
         active: usize,
         unfrozen: usize,
     },
+    /// All who fit are behind breakers, or the mode forbids it.
+    #[error(transparent)]
+    Restricted(#[from] Restricted),
     /// More parts than one request may place, or none.
     #[error("{parts} parts asked for, between 1 and {limit} can be placed")]
     Parts {
@@ -165,6 +169,32 @@ pub fn place(
         return Err(PlacementError::Nobody { able: able.len(), active: active.len(), unfrozen: unfrozen.len() });
     }
     Ok(assign(&mut bids, request))
+}
+
+/// Has `place` choose among those whom no breaker isolates; slow agents and hosts that are down only where nobody else fits.
+///
+/// # Errors
+/// [`PlacementError`].
+pub fn place_around(
+    view: &RegistryView,
+    (health, lot): (&HealthView, u64),
+    request: &PlacementRequest,
+    place: impl Fn(&PlacementRequest) -> Result<Vec<Choice>, PlacementError>,
+) -> Result<Vec<Choice>, PlacementError> {
+    let route = |record: &Record| health.route(Scope::Cluster(record.cluster), lot);
+    let without = |is_out: &dyn Fn(&Record) -> bool| {
+        let out = view.sectors().flat_map(|sector| sector.iter()).filter(|record| is_out(record));
+        let mut request = request.clone();
+        request.exclude.extend(out.map(|record| record.agent));
+        place(&request)
+    };
+    without(&|record| route(record).is_err() || health.avoids(record.cluster.sector, record.host, record.agent))
+        .or_else(|_| without(&|record| route(record).is_err()))
+        .or_else(|nobody| {
+            // Names the breaker that is in the way, if one is.
+            place(request)?.iter().filter_map(|choice| view.get(choice.agent)).try_for_each(|record| route(record))?;
+            Err(nobody)
+        })
 }
 
 fn able(view: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec<std::sync::Arc<Record>> {

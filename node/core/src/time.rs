@@ -89,6 +89,12 @@ instant!(MeshTimeUs);
 instant!(LocalTimeUs);
 
 impl MeshTimeUs {
+    /// In the unit of block time; 0 before 1970.
+    #[must_use]
+    pub fn to_ms(self) -> TimeMs {
+        TimeMs(u64::try_from(self.0 / 1_000).unwrap_or(0))
+    }
+
     /// What a clock that is ahead of mesh time by `offset_us` shows at this instant.
     #[must_use]
     pub fn to_local(self, offset_us: f64) -> LocalTimeUs {

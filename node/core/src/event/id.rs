@@ -49,6 +49,12 @@ impl EventId {
         }
         Self(id)
     }
+
+    /// Its random end, by which every hop draws the same lot.
+    #[must_use]
+    pub const fn lot(self) -> u64 {
+        u128::from_be_bytes(self.0) as u64
+    }
 }
 
 impl fmt::Display for EventId {

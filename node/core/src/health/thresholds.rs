@@ -4,6 +4,8 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 
+use super::Census;
+
 /// A breaker opens when its number is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
@@ -29,4 +31,18 @@ impl Thresholds {
             global_sectors: count(Parameter::BreakerGlobal),
         })
     }
+
+    /// So many open sectors a mesh bears: what was voted, or a tenth of a smaller mesh, but always one.
+    pub(super) fn open_sectors(&self, sectors: usize) -> usize {
+        self.global_sectors.min(sectors / 10).max(1)
+    }
+}
+
+/// All that the ledger says about health.
+#[derive(Clone, Debug)]
+pub struct HealthRules {
+    pub thresholds: Thresholds,
+    pub census: Census,
+    /// False where one operator's signature is enough for everything, as on a local network.
+    pub has_second_operator: bool,
 }

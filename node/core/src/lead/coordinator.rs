@@ -50,6 +50,7 @@ pub struct SectorCoordinator {
     told: Fencing,
     next_news: MeshTimeUs,
     next_summary: MeshTimeUs,
+    last_summary: MeshTimeUs,
     summary_period_us: i64,
     ask_full: BTreeMap<NodeId, u64>,
     asked_full: BTreeMap<NodeId, MeshTimeUs>,
@@ -67,6 +68,7 @@ impl SectorCoordinator {
             told: Fencing::NONE,
             next_news: MeshTimeUs(i64::MIN),
             next_summary: MeshTimeUs(i64::MIN),
+            last_summary: MeshTimeUs(i64::MIN),
             summary_period_us: SUMMARY_EVERY_US,
             ask_full: BTreeMap::new(),
             asked_full: BTreeMap::new(),
@@ -86,6 +88,11 @@ impl SectorCoordinator {
     /// The mesh has so many sectors, see [`summary_period_us`].
     pub fn set_sectors(&mut self, sectors: usize) {
         self.summary_period_us = summary_period_us(sectors);
+    }
+
+    /// The next summary has news: it waits a tenth of its period, so that a mesh in trouble sends ten a second at most.
+    pub fn hurry_summary(&mut self) {
+        self.next_summary = self.next_summary.min(self.last_summary.plus_us(self.summary_period_us / 10));
     }
 
     /// This node leads the group in `term`, and has applied what earlier leaders left behind.
@@ -183,6 +190,7 @@ impl SectorCoordinator {
             actions.push(CoordinatorAction::GossipNews(news));
         }
         if self.next_summary <= now {
+            self.last_summary = now;
             self.next_summary = now.plus_us(self.summary_period_us);
             actions.push(CoordinatorAction::GossipSummary(SectorSummary {
                 sector: self.sector,

@@ -1,0 +1,251 @@
+mod world;
+
+use mesh30k_ledger::features::topology::Service;
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId, TimeMs, Uftns};
+use proptest::prelude::*;
+
+use self::world::Fate::{BadLink, Dead, Slow, Up};
+use self::world::{HOSTS, World, cluster_of, standing};
+use super::BreakerCause::{Cascade, Failures, OpenSectors, ProbePassed, Recovered, Reset, TrialFailed, TrialPassed};
+use super::Mode::{DegradedLight, DegradedModerate, DegradedSevere, Emergency, Full};
+use super::mode::ModeSwitch;
+use super::*;
+use crate::event::{EventKind, Session};
+use crate::order::SignedOrder;
+use crate::placement::PlacementRequest;
+use crate::test_support::{context, key};
+use crate::time::TimeUs;
+
+const SECTOR: Scope = Scope::Sector(SectorId(0));
+const CLUSTER: Scope = Scope::Cluster(ClusterId { sector: SectorId(0), index: 0 });
+
+fn order(scope: Scope, open_for_ms: u64, issued: TimeMs) -> SignedOrder<BreakerOrder> {
+    SignedOrder::sign(BreakerOrder { scope, reason: "drill".to_owned(), open_for_ms }, issued, &context(), &key(1))
+}
+
+fn merge(book: &mut OrderBook, signed: SignedOrder<BreakerOrder>, now: TimeMs) -> Result<bool, BreakerOrderError> {
+    book.merge(signed, &context(), &[key(1).public()], now)
+}
+
+fn by_hand(world: &mut World, scope: Scope, open_for_ms: u64) {
+    let now = world.now().to_ms();
+    assert_eq!(merge(&mut world.orders, order(scope, open_for_ms, now), now), Ok(true));
+}
+
+#[test]
+fn an_hour_with_a_tenth_of_the_hosts_flapping_closes_nothing_to_the_others() {
+    // Spread over clusters and time; and as bad as it gets, ten of one cluster in step.
+    for is_bunched in [false, true] {
+        let flaps = |host: u64| if is_bunched { host % HOSTS < 10 } else { host.is_multiple_of(10) };
+        let (mut world, mut barred) = (World::formed(), 0);
+        for second in 0..3_600 {
+            let phase = |host| if is_bunched { second } else { second + host / 10 * 7 };
+            world.run(1, Dead, |host| flaps(host) && phase(host) % 40 < 20);
+            assert!(world.view.down.iter().all(|host| flaps(host.0)), "{:?}", world.view.down);
+            let is_barred = |host| world.view.route(Scope::Cluster(cluster_of(host)), second).is_err();
+            barred += (0..600).filter(|host| !flaps(*host) && is_barred(*host)).count();
+            assert!(second < 120 || world.view.mode == Some(DegradedLight), "{:?} at {second} s", world.modes);
+        }
+        // Each of the six clusters opens once, when ten of its hosts first die together, and closes for good.
+        assert_eq!(world.breakers.len(), if is_bunched { 12 } else { 0 }, "{:?}", world.breakers);
+        assert!(barred < 540 * 3_600 / 500, "{barred} seconds of steady hosts were lost, more than 0.2 %");
+    }
+}
+
+#[test]
+fn a_bad_link_kills_nobody_and_nor_does_a_prober_that_is_cut_off() {
+    let mut world = World::formed();
+    world.run(120, BadLink, |host| host < 20);
+    assert!(world.view.down.is_empty() && world.breakers.is_empty(), "{:?}", world.view);
+    for (reached, possible) in [(&[][..], 0), (&[], 5), (&[false], 2)] {
+        assert_eq!(ProbeOutcome::of_witnesses(reached, possible), ProbeOutcome::Unconfirmed);
+    }
+    assert_eq!(ProbeOutcome::of_witnesses(&[false], 1), ProbeOutcome::Down);
+}
+
+#[test]
+fn a_breaker_opens_is_tried_backs_off_and_closes_for_the_living_whoever_coordinates() {
+    let mut world = World::formed();
+    let passing = |world: &World| (0..100).filter(|lot| world.view.route(CLUSTER, *lot).is_ok()).count();
+    world.run(15, Dead, |host| host < 5);
+    assert_eq!(passing(&world), 100);
+    world.run(15, Dead, |host| host < 6);
+    world.replace_coordinators();
+    for (seconds, dead, percent) in [(15, 6, 0), (15, 6, 10), (60, 8, 0), (20, 8, 10), (60, 8, 100)] {
+        world.run(seconds, Dead, |host| host < dead);
+        assert_eq!(passing(&world), percent, "{:?}", world.breakers);
+    }
+    assert_eq!(world.causes(CLUSTER), [Failures(6), ProbePassed, TrialFailed, ProbePassed, TrialPassed]);
+}
+
+#[test]
+fn half_the_mesh_is_whole_again_within_half_a_minute_of_its_return() {
+    for seconds in [35, 900] {
+        let mut world = World::formed();
+        world.run(seconds, Dead, |host| host < 3 * HOSTS);
+        assert_eq!((world.view.mode, world.view.state(SECTOR)), (Some(DegradedSevere), BreakerState::Open));
+        assert_eq!(world.causes(Scope::Global)[0], OpenSectors(3));
+        assert_eq!(world.view.route(Scope::Sector(SectorId(5)), 1).is_ok(), seconds == 900);
+        world.run(30, Up, |_| true);
+        assert_eq!((world.view.mode, world.view.tripped().len()), (Some(Full), 0), "{:?}", world.breakers);
+    }
+}
+
+#[test]
+fn failures_that_double_twice_isolate_the_sector_and_as_many_at_an_even_pace_do_not() {
+    for (dead, causes) in [([2, 7, 20], vec![Cascade]), ([7, 14, 20], vec![])] {
+        let mut world = World::formed();
+        for (seconds, dead) in [10, 10, 15].into_iter().zip(dead) {
+            world.run(seconds, Dead, |host| host.is_multiple_of(5) && host / 5 < dead);
+        }
+        assert_eq!(world.causes(SECTOR), causes);
+    }
+}
+
+#[test]
+fn slow_agents_are_avoided_until_they_recover_or_it_is_their_pace_and_many_open_a_breaker() {
+    let mut world = World::formed();
+    for (seconds, slow, is_avoided) in [(10, 2, false), (10, 2, true), (20, 6, true), (30, 0, false), (700, 1, false)] {
+        world.run(seconds, Slow, |host| host < slow);
+        assert_eq!(world.view.avoids(SectorId(0), NodeId(0), AgentId(0)), is_avoided, "{slow} for {seconds} s");
+    }
+    assert_eq!(world.causes(CLUSTER), [Failures(6), Recovered]);
+}
+
+#[test]
+fn tasks_go_to_the_slow_only_where_nobody_else_fits_and_never_behind_a_breaker() {
+    let mut world = World::formed();
+    by_hand(&mut world, CLUSTER, 60_000);
+    world.run(25, Slow, |host| host == 30);
+    let among_first = |agents| {
+        world.place(&PlacementRequest {
+            parts: 100,
+            exclude: (agents..100).map(AgentId).collect(),
+            ..Default::default()
+        })
+    };
+    assert_eq!([100, 31].map(among_first), [Ok((31..100).collect()), Ok([30].into())]);
+    assert_eq!(among_first(30), Err(Restricted::Breaker { scope: CLUSTER, state: BreakerState::Open }.into()));
+}
+
+#[test]
+fn strangers_force_no_mode_and_open_no_breaker() {
+    let mut world = World::formed();
+    let newcomer = |host| HostStanding { service: Service::default(), bond: Uftns::ftns(1_000), ..standing(host) };
+    let hosts = (0..600).map(|host| if host >= 590 { standing(host) } else { newcomer(host) });
+    world.rules.census = Census::take(&hosts.collect::<Vec<_>>(), 8);
+    world.run(120, Dead, |host| host < 590);
+    assert_eq!((world.view.down.len(), world.modes.len(), world.breakers.len()), (590, 0, 0));
+
+    // Nor where they coordinate.
+    let (now, open) = (world.now(), BreakerStatus { cause: Cascade, since: world.now() });
+    let breakers = (0..6).map(|id| Scope::Sector(SectorId(id))).chain([Scope::Global]).map(|scope| (scope, open));
+    let all = || (0..600).map(NodeId).collect();
+    let lie = SectorHealth { absent: all(), down: all(), breakers: breakers.collect(), ..SectorHealth::default() };
+    (0..5).for_each(|sector| world.mesh.on_health(now, SectorId(sector), lie.clone()));
+    let view = world.mesh.poll(now, &world.rules, &world.orders);
+    assert_eq!((view.active, view.down.len(), view.route(Scope::Sector(SectorId(5)), 1)), (10, 590, Ok(())));
+}
+
+#[test]
+fn from_a_hundred_bonded_agents_on_only_they_count_and_a_bond_counts_once() {
+    let weights = |ftns, newcomer_agents| {
+        let hosts = [0, 1, 2].map(|host| HostStanding { agents: 70, bond: Uftns::ftns(ftns), ..standing(host) });
+        Vec::from_iter(Census::take(&hosts, newcomer_agents).hosts(SectorId(0)).map(|(_, agents)| agents))
+    };
+    assert_eq!([weights(0, 0), weights(99, 8), weights(100, 8)], [vec![70; 3], vec![8; 3], vec![70, 30]]);
+}
+
+#[test]
+fn silent_sectors_are_missed_until_an_operator_takes_them_out_also_by_a_node_that_starts() {
+    let mut world = World::formed();
+    world.cut_off = [0, 1].into();
+    world.run(40, Up, |_| true);
+    world.mesh = MeshMonitor::default();
+    world.run(50, Up, |_| true);
+    assert_eq!(world.view.mode, None);
+    world.run(10, Up, |_| true);
+    by_hand(&mut world, SECTOR, 60_000);
+    by_hand(&mut world, Scope::Sector(SectorId(1)), 60_000);
+    world.run(80, Up, |_| true);
+    assert_eq!(world.modes, [DegradedModerate, DegradedModerate, Full, DegradedModerate]);
+}
+
+#[test]
+fn a_breaker_closed_by_hand_opens_again_only_for_new_failures() {
+    let mut world = World::formed();
+    world.run(15, Dead, |host| host < 6);
+    by_hand(&mut world, CLUSTER, 0);
+    world.run(15, Dead, |host| host < 6);
+    assert_eq!(world.view.state(CLUSTER), BreakerState::Closed);
+    world.run(15, Dead, |host| host < 12);
+    assert_eq!(world.causes(CLUSTER), [Failures(6), Reset, Failures(6)]);
+}
+
+#[test]
+fn orders_out_of_bounds_are_refused() {
+    let (mut book, now) = (OrderBook::default(), TimeMs(MAX_OPEN_MS));
+    let forged = SignedOrder { order: order(CLUSTER, 1, now).order, ..order(SECTOR, 1, now) };
+    let early = order(SECTOR, 1, now.plus_ms(61_000));
+    for refused in [forged, early, order(Scope::Global, 1, now), order(SECTOR, MAX_OPEN_MS + 1, now)] {
+        assert!(merge(&mut book, refused.clone(), now).is_err(), "{refused:?}");
+    }
+    assert_eq!(merge(&mut book, order(SECTOR, MAX_OPEN_MS, TimeMs(0)), now), Ok(false));
+    assert_eq!(book.digest(), None);
+}
+
+#[test]
+fn each_mode_forbids_what_the_one_before_does_and_more() {
+    let event = |priority, agents, signer| {
+        let mut event = EventKind::Cascade.event(crate::event::Strategy::Hold, TimeUs(0), Vec::new(), &[0; 32]);
+        event.priority = priority;
+        let session = Session::grant(&context(), &key(1), key(signer).public(), TimeUs::MAX);
+        let signed = event.sign_by_session(&context(), &key(signer), session);
+        Demand::of_event(&signed, agents, agents > 300, &[key(1).public(), key(2).public()])
+    };
+    for (demand, has_second_operator, last_allowed) in [
+        (event(0, 1, 1), true, Full),
+        (event(1, 1, 1), true, DegradedLight),
+        (Demand::of_work(1_001), true, DegradedLight),
+        (Demand::of_work(1_000), true, DegradedModerate),
+        (event(3, 5_000, 1), true, DegradedModerate),
+        (event(3, 1, 9), true, DegradedSevere),
+        (event(3, 5_000, 2), true, Emergency),
+        (event(3, 5_000, 1), false, Emergency),
+    ] {
+        for mode in [Full, DegradedLight, DegradedModerate, DegradedSevere, Emergency] {
+            assert_eq!(mode.forbids(&demand, has_second_operator).is_some(), mode > last_allowed, "{mode}: {demand:?}");
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_mode_is_entered_only_after_ten_seconds_beyond_its_bound(spells in prop::collection::vec((0..=100_u32, 1..25_usize), 1..30)) {
+        let (mut switch, mut mode, mut shares) = (ModeSwitch::default(), Full, Vec::new());
+        switch.poll(TimeUs(0), 100, 100, true);
+        for share in spells.into_iter().flat_map(|(share, seconds)| vec![share; seconds]) {
+            shares.push(share);
+            let next = switch.poll(TimeUs(shares.len() as i64 * 1_000_000), share, 100, false).unwrap();
+            let all = |holds: &dyn Fn(u32) -> bool| shares.iter().rev().take_while(|share| holds(**share)).count();
+            let (below, from) = ([101, 95, 80, 60, 30, 0], [97, 82, 62, 32, 0]);
+            prop_assert!(next <= mode || all(&|share| share < below[next as usize]) > 10);
+            prop_assert!(next >= mode || all(&|share| share >= from[next as usize]) > 10);
+            prop_assert!(all(&|share| share < below[next as usize + 1]) <= 22, "it stays too long");
+            mode = next;
+        }
+    }
+
+    #[test]
+    fn books_agree_in_whatever_sequence_and_however_often_orders_come(drawn in prop::collection::vec((any::<bool>(), 0..3_u64, 0..4_u64), 0..6)) {
+        let orders = drawn.iter().map(|(is_wide, ms, at)| order(if *is_wide { SECTOR } else { CLUSTER }, *ms, TimeMs(*at)));
+        let (mut one, mut other) = (OrderBook::default(), OrderBook::default());
+        for signed in orders.clone().rev() {
+            merge(&mut one, signed, TimeMs(9)).unwrap();
+        }
+        for signed in orders.clone().chain(orders) {
+            merge(&mut other, signed, TimeMs(9)).unwrap();
+        }
+        prop_assert_eq!(one.digest(), other.digest());
+    }
+}
