@@ -104,6 +104,11 @@ enum Command {
     /// Propose and vote.
     #[command(subcommand)]
     Gov(cmd::gov::Gov),
+    /// The mode, and what is isolated.
+    #[command(subcommand)]
+    Breaker(cmd::breaker::Breaker),
+    /// What changed its state lately, and why.
+    Journal(cmd::journal::Journal),
     /// Pause everything in a scope, at once.
     Freeze(cmd::freeze::Freeze),
     /// End a freeze before its time.
@@ -153,6 +158,8 @@ fn main() -> std::process::ExitCode {
         Command::Quota(command) => command.run(&session),
         Command::Stake(command) => command.run(&session),
         Command::Gov(command) => command.run(&session),
+        Command::Breaker(command) => command.run(&session),
+        Command::Journal(command) => command.run(&session),
         Command::Freeze(command) => command.run(&session),
         Command::Thaw(command) => command.run(&session),
         Command::Task(command) => command.run(&session),

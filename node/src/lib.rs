@@ -8,6 +8,7 @@ pub mod attached;
 pub mod disk;
 pub mod duties;
 mod gossip;
+pub mod health;
 pub mod join;
 pub mod journal;
 pub mod mesh;

@@ -216,7 +216,11 @@ impl Layout {
         Ok(SecretKey::from_seed(*Keystore::new(self.keys_dir()).unlock(&name, &passphrase)?.seed()))
     }
 
-    fn write(&self) -> Result<()> {
+    /// Writes its files, or anew after a change; no node may have run yet.
+    ///
+    /// # Errors
+    /// When they can't be written.
+    pub fn write(&self) -> Result<()> {
         write(&self.genesis_file(), &serde_json::to_vec_pretty(&self.genesis)?)?;
         let entry =
             |node: &NodeLayout| BootstrapNode { name: node.name.clone(), addresses: vec![node.address.clone()] };

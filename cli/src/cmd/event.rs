@@ -150,6 +150,9 @@ pub(crate) struct EventOptions {
     /// Only these agents, by number.
     #[arg(long, value_delimiter = ',', value_name = "AGENTS")]
     agents: Vec<AgentId>,
+    /// 0 (background) to 3 (urgent); a degraded mesh refuses the lower ones.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
+    priority: u8,
     /// The key that signs: an operator's, or that of a session.
     #[arg(long, default_value = "operator")]
     key: String,
@@ -268,6 +271,7 @@ impl EventOptions {
             capabilities: self.capability.clone(),
             agents: self.agents.clone(),
             payload,
+            priority: self.priority,
             session: self.session,
             ..EventOrder::cascade(self.strategy.map_or(usual, Strategy::from))
         }

@@ -1,6 +1,7 @@
 //! One noun a file.
 
 pub(crate) mod agent;
+pub(crate) mod breaker;
 pub(crate) mod carbon;
 pub(crate) mod contribution;
 pub(crate) mod dashboard;
@@ -10,6 +11,7 @@ pub(crate) mod event;
 pub(crate) mod freeze;
 pub(crate) mod gov;
 pub(crate) mod join;
+pub(crate) mod journal;
 pub(crate) mod key;
 pub(crate) mod ledger;
 pub(crate) mod market;

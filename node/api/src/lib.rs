@@ -20,6 +20,7 @@ pub mod escrows;
 pub mod events;
 pub mod freezes;
 pub mod harness;
+pub mod health;
 pub mod journal;
 pub mod listings;
 pub mod live;

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::accounts::AccountRow;
 use crate::earnings::Earnings;
 use crate::events::EventReport;
+use crate::journal::Change;
 use crate::proposals::ProposalRow;
 use crate::status::Status;
 
@@ -39,6 +40,8 @@ pub struct LiveState {
     pub next_target_us: Option<i64>,
     /// `GET /v1/status`.
     pub status: Status,
+    /// The newest changes of state.
+    pub journal: Vec<Change>,
     /// Transactions that became final here since the node started.
     pub transactions: u64,
     /// `GET /v1/earnings`, once the node is registered.

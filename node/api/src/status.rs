@@ -5,6 +5,8 @@ use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::health::HealthReport;
+
 use crate::freezes::FreezeRow;
 
 /// `GET /v1/status`.
@@ -51,6 +53,9 @@ pub struct Status {
     pub pool: usize,
     /// Agents hosted by this node.
     pub hosted_agents: usize,
+    /// The mode, what failed, and the first 16 breakers that are not closed.
+    #[serde(default)]
+    pub health: HealthReport,
     /// What the node does for the ledger by itself, and when it last did.
     pub duties: Vec<DutyRow>,
     /// How the delays of the hosted agents come about, in words; empty when nothing is replayed.

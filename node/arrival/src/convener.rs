@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use mesh30k_api::councils::{CouncilPlan, CouncilRequest};
 use mesh30k_core::council::{Council, InvalidMotion, Motion, ToConvener, ToHost};
 use mesh30k_core::event::{Event, EventId, SignedEvent};
+use mesh30k_core::health::{Demand, Restricted};
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::NodeId;
 use tokio::sync::{oneshot, watch};
@@ -60,7 +61,8 @@ impl Convener {
             }
             CouncilAsk::Convene(signed, answer) => {
                 let verified = signed.verify(&context.chain, &context.rules.operators).map_err(EventError::from);
-                drop(answer.send(verified.and_then(|()| self.convene(context, &signed))));
+                let allowed = verified.and_then(|()| Ok(check_health(context, &signed.event)?));
+                drop(answer.send(allowed.and_then(|()| self.convene(context, &signed))));
             }
             CouncilAsk::ConveneOwn(event, answer) => {
                 let signed = event.sign(&context.chain, &context.transport.key());
@@ -141,4 +143,11 @@ fn tell_hosts(context: &mut Context, council: &Council, message: &ToHost) {
     for host in council.hosts() {
         context.transport.send(host, Message::ToHost(message.clone()));
     }
+}
+
+/// A council of this node's own agents asks nothing of the mesh, and is not checked.
+fn check_health(context: &Context, event: &Event) -> Result<(), Restricted> {
+    let health = context.view.health();
+    health.admit(&Demand::of_work(event.agents.len() as u64))?;
+    event.agents.iter().find_map(|agent| health.isolation(context.topology.cluster_of(*agent)?)).map_or(Ok(()), Err)
 }

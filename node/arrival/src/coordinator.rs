@@ -157,6 +157,9 @@ impl Coordinator {
         let scope = Scope::Sector(sector);
         for action in actions {
             match action {
+                ParentAction::ToChild { child, message } if context.is_barred(child, &message) => {
+                    context.shared.count("breaker")
+                }
                 ParentAction::ToChild { child: Scope::Cluster(cluster), message } => {
                     match context.view.lead(cluster, now.mesh) {
                         Some((lead, _)) => {

@@ -10,6 +10,7 @@ use mesh30k_core::event::{
     ArrivalParams, ClassSet, DownMessage, Event, EventId, MAX_AHEAD_US, MAX_RUNS, ParentAction, ParentMachine, Prepare,
     Reach, SignedEvent, Strategy, UpMessage,
 };
+use mesh30k_core::health::{Demand, Restricted};
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 
@@ -164,6 +165,7 @@ impl Orchestrator {
         if context.topology.selected(&event.event).all(|a| freezes.is_frozen(a.id, a.cluster, now.mesh)) {
             return Err(EventError::Frozen { agents });
         }
+        check_health(context, &event, agents)?;
         if admission == Admission::InTime && needs_lead(&event.event) {
             self.check_lead_time(context, &event.event, &now)?;
         }
@@ -258,6 +260,9 @@ impl Orchestrator {
     fn act(&mut self, context: &mut Context, actions: Vec<ParentAction>) {
         for action in actions {
             match action {
+                ParentAction::ToChild { child, message } if context.is_barred(child, &message) => {
+                    context.shared.count("breaker")
+                }
                 ParentAction::ToChild { child: Scope::Sector(sector), message } => {
                     self.dispatch(context, sector, message);
                 }
@@ -317,6 +322,17 @@ impl Orchestrator {
 /// Above the agents nobody needs time to prepare, and what is sent at once has no T to be ready at.
 fn needs_lead(event: &Event) -> bool {
     event.reach == Reach::Agents && event.strategy != Strategy::AtOnce
+}
+
+/// The mode must allow an event, and the breakers must let it through to somebody.
+fn check_health(context: &Context, signed: &SignedEvent, agents: u64) -> Result<(), Restricted> {
+    let (health, event) = (context.view.health(), &signed.event);
+    let is_mesh_wide = context.topology.sector_of(event).is_none();
+    health.admit(&Demand::of_event(signed, agents, is_mesh_wide, &context.rules.operators))?;
+    let mut routes =
+        context.topology.selected(event).map(|agent| health.route(Scope::Cluster(agent.cluster), event.id.lot()));
+    let first = routes.next().unwrap_or(Ok(()));
+    first.or_else(|barred| routes.find(Result::is_ok).unwrap_or(Err(barred)))
 }
 
 fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {

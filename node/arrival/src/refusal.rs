@@ -2,6 +2,7 @@
 
 use mesh30k_core::council::InvalidMotion;
 use mesh30k_core::event::{EventId, GatherError, InvalidEvent, PlanError};
+use mesh30k_core::health::Restricted;
 use mesh30k_core::lead::LeaseError;
 use mesh30k_core::time::TimeUs;
 use mesh30k_core::wire::{MessageId, WireError};
@@ -134,6 +135,9 @@ pub enum EventError {
     /// Everybody it means is frozen.
     #[error("all {agents} agents the event selects are frozen")]
     Frozen { agents: u64 },
+    /// The mode forbids it, or everybody it means is behind a breaker.
+    #[error(transparent)]
+    Restricted(#[from] Restricted),
     /// The tree below does not stand yet.
     #[error("the mesh is not ready: {reason}")]
     NotReady { reason: String },
@@ -163,6 +167,7 @@ impl EventError {
             Self::TooMany { .. } => "start_too_many",
             Self::Duplicate(_) => "start_duplicate",
             Self::Frozen { .. } => "start_frozen",
+            Self::Restricted(_) => "start_restricted",
             Self::NotReady { .. } => "start_not_ready",
             Self::Word { .. } | Self::Gather(_) => "start_words",
             Self::Busy => "start_busy",

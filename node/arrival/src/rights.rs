@@ -42,6 +42,12 @@ impl Context {
         Ok(())
     }
 
+    /// Whether a breaker keeps an event from a child, whose agents then count as missing. A call-off always passes.
+    pub(super) fn is_barred(&self, child: Scope, message: &DownMessage) -> bool {
+        let DownMessage::Prepare(prepare) = message else { return false };
+        self.view.health().route(child, prepare.event.event.id.lot()).is_err()
+    }
+
     /// By the leases known here. A newer one than those is believed, but only of a node that could have been appointed.
     pub(super) fn check_lead(
         &self,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mesh30k_core::event::ArrivalParams;
+use mesh30k_core::health::HealthView;
 use mesh30k_core::lead::{LeaseError, Tenure};
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
@@ -30,6 +31,9 @@ pub trait MeshView: Send + Sync + 'static {
 
     /// Whether a host of agents in a sector is known to be gone at `now`.
     fn is_gone(&self, sector: SectorId, host: NodeId, now: TimeUs) -> bool;
+
+    /// The mode and the breakers.
+    fn health(&self) -> Arc<HealthView>;
 
     /// Judges a node that acts for a cluster at `now`.
     ///

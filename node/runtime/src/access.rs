@@ -70,6 +70,10 @@ rules! {
     CONTROL_NOTICE = on_lane(lanes::CONTROL, "control: heartbeats", Member, (30_000, ANY), "a signature checked");
     /// Mesh time.
     CONTROL_CLOCK = on_lane(lanes::CONTROL, "control: clock", Stranger, (3_000, 8), "a look at a clock");
+    /// Is this host there?
+    CONTROL_PROBE = on_lane(lanes::CONTROL, "control: probe", Member, (3_000, 64), "a host called, for a voter of its sector");
+    /// The operators' orders for breakers.
+    CONTROL_BREAKERS = on_lane(lanes::CONTROL, "control: breakers", Member, (120, 8), "new orders checked and written, all sent");
     /// Who coordinates a sector.
     CONTROL_LEADER = on_lane(lanes::CONTROL, "control: who leads", Stranger, (6_000, 64), "a look at memory");
     /// What changed in a sector.

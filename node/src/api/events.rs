@@ -130,7 +130,7 @@ pub(super) fn problem(error: &EventError) -> ApiError {
         | EventError::Expired { .. }
         | EventError::Duplicate(_)
         | EventError::Frozen { .. } => ApiError::conflict(sentence(error)),
-        EventError::NotReady { .. } | EventError::Busy | EventError::TooMany { .. } => {
+        EventError::NotReady { .. } | EventError::Restricted(_) | EventError::Busy | EventError::TooMany { .. } => {
             ApiError::unavailable(sentence(error))
         }
         EventError::State(_) => ApiError::internal(error),

@@ -10,6 +10,7 @@ mod extract;
 mod gov;
 mod guard;
 mod harness;
+mod health;
 mod ledger;
 mod live;
 mod market;

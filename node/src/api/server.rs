@@ -14,8 +14,8 @@ use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::{
-    agents, carbon, events, gov, harness, ledger, live, market, mesh, page, proofs, purchases, stakes, standing,
-    status, tasks, tokens, trade, work,
+    agents, carbon, events, gov, harness, health, ledger, live, market, mesh, page, proofs, purchases, stakes,
+    standing, status, tasks, tokens, trade, work,
 };
 
 /// Largest body of a request.
@@ -42,6 +42,7 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .merge(attached_routes())
         .merge(event_routes())
+        .merge(health::routes())
         .merge(ledger_routes())
         .merge(market_routes())
         .get("/v1/openapi.json", super::openapi::serve, "This description")

@@ -6,7 +6,7 @@ mod attachment;
 mod events;
 mod handle;
 mod seating;
-mod store;
+pub(crate) mod store;
 mod tokens;
 
 pub use attachment::one_line;

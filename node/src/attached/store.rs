@@ -19,7 +19,7 @@ pub struct FileError {
 }
 
 /// What a file holds; the default where there is none.
-pub(super) fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
+pub(crate) fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
     let read = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
         bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
@@ -28,7 +28,7 @@ pub(super) fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, File
 }
 
 /// On disk when it returns; a process that is killed leaves the old file or the new one.
-pub(super) fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
+pub(crate) fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
     let (draft, folder) = (path.with_extension("part"), path.parent().unwrap_or(path));
     let write = || {
         fs::create_dir_all(folder)?;

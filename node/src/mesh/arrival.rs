@@ -1,9 +1,11 @@
 //! What the arrival tree and the mesh need of each other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use mesh30k_arrival::{ArrivalHandle, MeshView};
 use mesh30k_core::freeze::FreezeView;
+use mesh30k_core::health::HealthView;
 use mesh30k_core::heartbeat::AgentReport;
 use mesh30k_core::lead::{LeaseError, Tenure};
 use mesh30k_core::time::TimeUs;
@@ -26,6 +28,10 @@ impl MeshView for MeshHandle {
 
     fn is_gone(&self, sector: SectorId, host: NodeId, now: TimeUs) -> bool {
         self.sectors().gone(sector, now).iter().any(|gone| gone.host == host)
+    }
+
+    fn health(&self) -> Arc<HealthView> {
+        self.sectors().health().view()
     }
 
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {

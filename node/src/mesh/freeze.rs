@@ -10,7 +10,7 @@ use mesh30k_ledger::features::freeze::{FreezeOrder, OrderError, verify_order};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{TimeMs, TxId};
+use mesh30k_ledger::types::TxId;
 use mesh30k_ledger_service::SubmitError;
 use mesh30k_p2p::Verdict;
 use mesh30k_runtime::lanes;
@@ -127,7 +127,7 @@ impl FreezeHandle {
     fn obey(&self, signed: &SignedTransaction) -> Result<Merged, FreezeError> {
         let operators = self.0.ledger.operators()?;
         let now = self.0.post.now();
-        let order = verify_order(signed, &operators, &self.0.ledger.context(), block_time(now))?;
+        let order = verify_order(signed, &operators, &self.0.ledger.context(), now.to_ms())?;
         // An order that the ledger has is past: a thaw after it may already be in force.
         if self.0.ledger.is_past(signed)? {
             return Ok(Merged::Known);
@@ -192,10 +192,6 @@ impl FreezeHandle {
     fn next_change(&self, now: TimeUs) -> Option<TimeUs> {
         self.orders().active.next_change(now)
     }
-}
-
-fn block_time(now: TimeUs) -> TimeMs {
-    TimeMs(u64::try_from(now.0 / 1_000).unwrap_or(0))
 }
 
 fn frozen(record: mesh30k_ledger::features::freeze::FreezeRecord) -> Frozen {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mesh30k_api::mesh::HistoryAnswer;
 use mesh30k_core::lead::{LeaseError, Tenure};
-use mesh30k_core::placement::{CarbonTable, Choice, PlacementError, PlacementRequest, place};
+use mesh30k_core::placement::{CarbonTable, Choice, PlacementError, PlacementRequest, place, place_around};
 use mesh30k_core::registry::{GoneHost, Query, Record, RegistryView, Resolution};
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs};
@@ -17,6 +17,7 @@ use super::freeze::FreezeHandle;
 use super::post::Postbox;
 use super::trends::SharedTrends;
 
+use crate::health::HealthHandle;
 use crate::journal::Journal;
 use crate::sectors::{Coordinator, SectorHandle};
 
@@ -72,6 +73,12 @@ impl MeshHandle {
     #[must_use]
     pub const fn post(&self) -> &Postbox {
         &self.post
+    }
+
+    /// The mode and the breakers.
+    #[must_use]
+    pub fn health(&self) -> &HealthHandle {
+        self.sectors.health()
     }
 
     /// What changed its state, and why.
@@ -141,13 +148,21 @@ impl MeshHandle {
         self.registry().find(query, self.now())
     }
 
-    /// Chooses agents for the parts of a task, by the registry and the freezes as known here now.
+    /// Chooses agents for the parts of a task, by the registry, the freezes and the breakers as known here now.
     ///
     /// # Errors
     /// [`PlacementError`] when nobody fits.
     pub async fn place(&self, request: &PlacementRequest, carbon: &CarbonTable) -> Result<Vec<Choice>, PlacementError> {
         self.refresh().await;
-        place(&self.registry(), self.freezes.view().active(), carbon, request, self.now())
+        let (registry, freezes, now) = (self.registry(), self.freezes.view(), self.now());
+        let plain = |request: &_| place(&registry, freezes.active(), carbon, request, now);
+        place_around(&registry, (&self.health().view(), getrandom::u64().unwrap_or(0)), request, plain)
+    }
+
+    /// Whether a breaker keeps all work from an agent, also that of a trial.
+    #[must_use]
+    pub fn is_isolated(&self, agent: AgentId) -> bool {
+        self.roster().agents.get(&agent).is_some_and(|agent| self.health().view().isolation(agent.cluster).is_some())
     }
 
     /// What this node lacks to be a part of the mesh, one sentence each; empty when nothing.

@@ -26,6 +26,7 @@ use crate::agents;
 use crate::api::Member;
 use crate::attached::{Attached, Seating, Tokens};
 use crate::duties::{self, DutyParts};
+use crate::health;
 use crate::join::{HostProfile, Registrar};
 use crate::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
 use crate::sectors::LeftBehind;
@@ -69,6 +70,7 @@ pub(super) fn start_member(
         metrics: metrics.clone(),
     })?;
     let mesh = service.handle().clone();
+    health::start(mesh.sectors(), ledger, data.path(), stop);
     let arrival = start_arrival(foundation, config, &mesh, host_key.clone(), harness)?;
     reports.set(arrival.clone());
     attached.join_events(&arrival);

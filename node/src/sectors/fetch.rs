@@ -62,15 +62,11 @@ impl SectorHandle {
         self.end(sector, Errand::Leader);
     }
 
-    /// Answers a peer. A voter answers from its own state, others from their copy.
-    pub(crate) fn answer(&self, question: ControlRequest) -> ControlAnswer {
-        match question {
-            ControlRequest::Clock => ControlAnswer::Refused("this node is not the anchor".to_owned()),
-            ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.coordinator_of(sector)),
-            ControlRequest::News { sector, after } => match self.news(sector, after) {
-                Some(news) => ControlAnswer::News { news, coordinator: self.coordinator_of(sector) },
-                None => ControlAnswer::Refused(format!("this node does not know sector {sector}")),
-            },
+    /// Tells a peer what changed. A voter answers from its own state, others from their copy.
+    pub(crate) fn answer_news(&self, sector: SectorId, after: Fencing) -> ControlAnswer {
+        match self.news(sector, after) {
+            Some(news) => ControlAnswer::News { news, coordinator: self.coordinator_of(sector) },
+            None => ControlAnswer::Refused(format!("this node does not know sector {sector}")),
         }
     }
 

@@ -34,9 +34,12 @@ impl SectorHandle {
         }
         match word {
             SectorGossip::Leads { .. } => relay_if(self.on_leader(sector, coordinator)),
-            SectorGossip::Summary { summary, .. } => {
+            SectorGossip::Summary { summary, health, .. } => {
                 let is_ahead = summary.version > self.version(sector);
                 let accepted = self.on_summary(coordinator, summary);
+                if accepted {
+                    self.on_health(sector, health);
+                }
                 if accepted && is_ahead && self.kept().contains(&sector) {
                     self.refresh_soon(sector);
                 }

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use mesh30k_core::health::SectorHealth;
 use mesh30k_core::lead::{Fencing, Lease, LeaseError, LeaseTable, SectorNews, Tenure};
 use mesh30k_core::registry::{AGENT_OFFLINE_AFTER_US, GoneHost, RegistryView, SectorSummary, SectorView};
 use mesh30k_core::time::TimeUs;
-use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
 use mesh30k_runtime::roster::Roster;
 use tokio::sync::watch;
 
@@ -18,6 +19,7 @@ use super::members;
 use super::published::PublishedRegistry;
 use super::replica::{NewsRefusal, Replica, Taken, Trust};
 use super::wire::Coordinator;
+use crate::health::HealthHandle;
 use crate::mesh::Postbox;
 
 /// The leases of the sectors known here.
@@ -40,6 +42,7 @@ struct Copies {
 
 struct Inner {
     post: Postbox,
+    health: HealthHandle,
     is_retired: AtomicBool,
     copies: Mutex<Copies>,
     leaders: Mutex<Leaders>,
@@ -64,6 +67,7 @@ impl SectorHandle {
     pub(super) fn new(post: Postbox) -> Self {
         Self(Arc::new(Inner {
             post,
+            health: HealthHandle::default(),
             is_retired: AtomicBool::new(false),
             copies: Mutex::default(),
             leaders: Mutex::default(),
@@ -78,6 +82,10 @@ impl SectorHandle {
 
     pub(crate) fn post(&self) -> &Postbox {
         &self.0.post
+    }
+
+    pub(crate) fn health(&self) -> &HealthHandle {
+        &self.0.health
     }
 
     /// Whether this node hosts and leads no more. It goes on voting: two voters that left would take their group's quorum along.
@@ -317,6 +325,20 @@ impl SectorHandle {
     pub(super) fn on_summary(&self, coordinator: Coordinator, summary: SectorSummary) -> bool {
         self.on_leader(summary.sector, coordinator)
             && lock(&self.0.leaders).on_summary(coordinator, summary, self.now())
+    }
+
+    /// Takes in what came with a summary that was not stale.
+    pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
+        let Some(mut health) = health else { return };
+        let roster = self.roster();
+        // What a coordinator makes up fills nobody's journal.
+        health.breakers.retain(|scope, _| !matches!(scope, Scope::Cluster(id) if !roster.clusters.contains_key(id)));
+        health.slow.retain(|agent| roster.agents.get(agent).is_some_and(|agent| agent.cluster.sector == sector));
+        // Orders spread among coordinators, and from each to its own nodes: else all would call on the first that has one.
+        let kept = self.kept();
+        let is_orphan = kept.is_subset(&self.health().view().silent);
+        let compares_orders = kept.contains(&sector) || is_orphan || !self.coordinated().is_empty();
+        self.health().hear(self.now(), sector, *health, compares_orders);
     }
 
     /// Notes whether this node coordinates a sector; gives how many it coordinates now.

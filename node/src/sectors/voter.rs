@@ -254,8 +254,11 @@ impl Voter {
                 self.hub.post().publish(&topic, &SectorGossip::News { coordinator, news });
             }
             CoordinatorAction::GossipSummary(summary) => {
-                self.hub.on_summary(coordinator, summary.clone());
-                self.hub.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Summary { coordinator, summary });
+                let health = self.hub.health().own(self.sector).map(Box::new);
+                if self.hub.on_summary(coordinator, summary.clone()) {
+                    self.hub.on_health(self.sector, health.clone());
+                }
+                self.hub.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Summary { coordinator, summary, health });
             }
             CoordinatorAction::AskFull { host, newest } => {
                 let notice = ControlNotice::AskFull { sector: self.sector, newest };

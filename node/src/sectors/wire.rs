@@ -1,8 +1,10 @@
 //! What travels about sectors: on lane "control" and on the topics of sectors and summaries. Kinds are only ever appended.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_core::health::{BreakerOrder, SectorHealth};
 use mesh30k_core::heartbeat::SignedHostBatch;
 use mesh30k_core::lead::{Fencing, SectorNews, Tenure};
+use mesh30k_core::order::SignedOrder;
 use mesh30k_core::registry::SectorSummary;
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
@@ -46,7 +48,7 @@ pub enum ControlNotice {
 }
 
 /// A request on lane "control".
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ControlRequest {
     /// Mesh time, please; only validators answer, and only when they know it.
     Clock,
@@ -58,6 +60,10 @@ pub enum ControlRequest {
         /// What the asker has.
         after: Fencing,
     },
+    /// Do you reach this host? Asked of the host itself, it is a ping.
+    Probe(NodeId),
+    /// These are the orders I have; which have you?
+    BreakerOrders(Vec<SignedOrder<BreakerOrder>>),
 }
 
 /// An answer on lane "control".
@@ -80,6 +86,9 @@ pub enum ControlAnswer {
     },
     /// Why there is no answer, in a sentence.
     Refused(String),
+    /// Whether the probed host answered.
+    Reached(bool),
+    BreakerOrders(Vec<SignedOrder<BreakerOrder>>),
 }
 
 /// A message on lane "control".
@@ -114,6 +123,8 @@ pub enum SectorGossip {
         /// The signer and its term.
         coordinator: Coordinator,
         summary: SectorSummary,
+        /// None from a coordinator that has not judged yet.
+        health: Option<Box<SectorHealth>>,
     },
     /// What changed in it.
     News {

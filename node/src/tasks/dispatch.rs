@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mesh30k_core::health::Demand;
 use mesh30k_core::placement::{CarbonTable, Choice, PlacementError, PlacementRequest};
 use mesh30k_core::registry::Capabilities;
 use mesh30k_ledger::codec::{CodecError, decode, encode};
@@ -129,6 +130,7 @@ impl Dispatcher {
             (Err(_), Some(part)) => return Ok(part.clone().into()),
             (Err(error), None) => return Err(error),
         }
+        self.host.mesh.health().view().admit(&Demand::of_work(escrow.parts.into())).map_err(PlacementError::from)?;
         let part = match &order.module {
             // Only the escrow bounds how long hosts may say that they are busy.
             TaskModule::Skill(call) => tokio::select! {
@@ -198,11 +200,16 @@ impl Dispatcher {
     async fn assign(&self, order: &Dispatch, escrow: &Escrow) -> Result<Assignee, DispatchError> {
         // Parts of one escrow come together: the first places them all, the others wait for that.
         let _placing = self.placing.lock().await;
-        if let Some(assignee) = self.assignments().get(&order.escrow, order.part) {
-            return Ok(assignee);
+        let placed = self.assignments().get(&order.escrow, order.part);
+        if let Some(assignee) = placed {
+            if !self.host.mesh.is_isolated(assignee.agent) {
+                return Ok(assignee);
+            }
+            self.assignments().fail(order.escrow, assignee.agent);
         }
         let failed = self.assignments().failed(&order.escrow);
-        if let Some(agent) = order.agent.filter(|agent| !failed.contains(agent)) {
+        if let Some(agent) = order.agent.filter(|agent| !failed.contains(agent) && !self.host.mesh.is_isolated(*agent))
+        {
             let roster = self.host.ledger.roster();
             let record = roster.agents.get(&agent).ok_or(DispatchError::UnknownAgent(agent))?;
             return Ok(Assignee { agent, host: record.node });

@@ -28,6 +28,9 @@ pub(crate) struct PipelineArgs {
     /// Only this sector.
     #[arg(long)]
     sector: Option<SectorId>,
+    /// 0 (background) to 3 (urgent); a degraded mesh refuses the lower ones.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
+    priority: u8,
     /// The operator key that signs.
     #[arg(long, default_value = "operator")]
     key: String,
@@ -61,6 +64,7 @@ impl PipelineArgs {
             let order = GatherOrder::new(Vec::new()).event;
             let mut gather = self.judging.order(order);
             (gather.event.sector, gather.event.classes) = (self.sector, stage.classes);
+            gather.event.priority = self.priority;
             StageOrder { question: stage.question, gather }
         };
         let orders: Vec<StageOrder> = self.stages.into_iter().map(stage).collect();

@@ -15,6 +15,8 @@ use crate::client::{ApiClient, ClientError};
 use crate::contributions::ContributionRow;
 use crate::escrows::EscrowAnswer;
 use crate::events::EventReport;
+use crate::health::HealthReport;
+use crate::journal::Change;
 use crate::listings::ListingRow;
 use crate::mesh::MeshTree;
 use crate::offices::OfficeRow;
@@ -24,13 +26,28 @@ use crate::proposals::ProposalRow;
 use crate::quotas::{QuotaOfferRow, QuotaRow};
 use crate::status::Status;
 use crate::tasks::{ReceiptRow, TaskRow};
-use crate::transactions::TransactionRow;
+use crate::transactions::{HexBody, TransactionRow};
 use crate::validators::ValidatorsAnswer;
 
 impl ApiClient {
     /// `GET /v1/status`.
     pub fn status(&self) -> Result<Status, ClientError> {
         self.get("/v1/status")
+    }
+
+    /// `GET /v1/health`.
+    pub fn health(&self) -> Result<HealthReport, ClientError> {
+        self.get("/v1/health")
+    }
+
+    /// `POST /v1/breakers`.
+    pub fn order_breaker(&self, order: &HexBody) -> Result<HealthReport, ClientError> {
+        self.post("/v1/breakers", order)
+    }
+
+    /// `GET /v1/journal`.
+    pub fn journal(&self) -> Result<Vec<Change>, ClientError> {
+        self.get("/v1/journal")
     }
 
     /// `GET /v1/mesh/tree`.

@@ -47,6 +47,9 @@ impl RollCall {
         let selection =
             Selection { sector: None, classes, capabilities: Capabilities::ATTACHED.0, agents: request.agents.clone() };
         let matching = topology.matching(&selection).filter(|agent| !only_own || agent.node == context.me);
+        // Who is called by name is not passed over in silence: that council is refused.
+        let (health, is_named) = (context.view.health(), !request.agents.is_empty());
+        let matching = matching.filter(|agent| only_own || is_named || health.isolation(agent.cluster).is_none());
         let called = sample(matching.map(|agent| agent.id), CALLED_MAX, seed);
         let mut awaited: BTreeMap<NodeId, Vec<AgentId>> = BTreeMap::new();
         for agent in called.iter().filter_map(|agent| topology.roster().agents.get(agent)) {

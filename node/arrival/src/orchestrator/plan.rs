@@ -114,11 +114,12 @@ fn agents_to_name(context: &Context, ask: &PlanAsk) -> Result<Vec<AgentId>, Even
     }
 }
 
-/// Those of a selection whose hosts are not known to be gone.
+/// Those of a selection whose hosts are not known to be gone, and whom no breaker isolates.
 fn present<'a>(context: &'a Context, selection: &'a Selection) -> impl Iterator<Item = AgentId> + 'a {
     let now = context.clock.now().mesh;
     let mut gone: BTreeMap<(SectorId, NodeId), bool> = BTreeMap::new();
-    let matching = context.topology.matching(selection);
+    let health = context.view.health();
+    let matching = context.topology.matching(selection).filter(move |agent| health.isolation(agent.cluster).is_none());
     matching.filter_map(move |agent| {
         let place = (agent.cluster.sector, agent.node);
         let is_gone = gone.entry(place).or_insert_with(|| context.view.is_gone(place.0, place.1, now));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_core::event::{ArrivalParams, Event, EventKind, SignedEvent, Strategy};
+use mesh30k_core::health::HealthView;
 use mesh30k_core::hosted::{Replay, ReplayedEnvironment};
 use mesh30k_core::lead::{Fencing, Lease, LeaseError, LeaseTable, Tenure};
 use mesh30k_core::time::TimeUs;
@@ -89,6 +90,10 @@ impl MeshView for FixedView {
 
     fn is_gone(&self, _: SectorId, host: NodeId, _: TimeUs) -> bool {
         !self.1.lock().unwrap().contains_key(&host)
+    }
+
+    fn health(&self) -> Arc<HealthView> {
+        Arc::default()
     }
 
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {

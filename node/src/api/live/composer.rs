@@ -19,6 +19,8 @@ use crate::api::{gov, ledger, status};
 use crate::mesh;
 use crate::sectors::SectorHandle;
 
+/// Changes of the journal in each state.
+const CHANGES_SHOWN: usize = 8;
 /// Events told of.
 const EVENTS: usize = 10;
 /// Answers told of, of each event.
@@ -71,6 +73,7 @@ impl Composer {
         let bound_us = member.map(|member| member.mesh.clock().reading().bound_us).filter(|bound| bound.is_finite());
         let targets = member.map(|member| member.arrival.targets_after(now)).unwrap_or_default();
         LiveState {
+            journal: member.map(|member| member.mesh.journal().newest(CHANGES_SHOWN)).unwrap_or_default(),
             now_us: now.0,
             clock_bound_us: bound_us.map(|bound_us| round_us(bound_us).unsigned_abs()),
             next_target_us: targets.first().map(|target| target.0),

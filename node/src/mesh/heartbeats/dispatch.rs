@@ -5,12 +5,14 @@ use std::sync::Arc;
 use mesh30k_core::heartbeat::{SignedHostBatch, VerifiedBatch};
 use mesh30k_core::wire::{Frame, Priority, WireError};
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
-use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_p2p::{Inbound, Inbox, Reply};
 use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::supervise;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{HostSignal, LeadDesk};
+use crate::health;
 use crate::mesh::ledger::MeshLedger;
 use crate::mesh::post::{LocalInbox, OpenError, Postbox, UNTIL_ANSWERED_US};
 use crate::sectors::{ControlAnswer, ControlMessage, ControlNotice, ControlRequest, SectorHandle, home_cluster};
@@ -52,6 +54,8 @@ const fn rule_of(message: &ControlMessage) -> &'static Rule {
         ControlMessage::Request(ControlRequest::Clock) => &access::CONTROL_CLOCK,
         ControlMessage::Request(ControlRequest::WhoLeads(_)) => &access::CONTROL_LEADER,
         ControlMessage::Request(ControlRequest::News { .. }) => &access::CONTROL_NEWS,
+        ControlMessage::Request(ControlRequest::Probe(_)) => &access::CONTROL_PROBE,
+        ControlMessage::Request(ControlRequest::BreakerOrders(_)) => &access::CONTROL_BREAKERS,
         ControlMessage::Notice(_) | ControlMessage::Answer(_) => &access::CONTROL_NOTICE,
     }
 }
@@ -73,7 +77,7 @@ impl Dispatcher {
         }
         let admitted = inbound.admit(&opened.as_ref().map_or(&access::CONTROL_VOID, rule_of).quota);
         let Inbound { peer, reply, .. } = inbound;
-        if let Err(over) = admitted {
+        if let Err(over) = &admitted {
             if let Some(reply) = reply {
                 reply.refuse(&over.to_string());
             }
@@ -89,12 +93,22 @@ impl Dispatcher {
             (Ok(ControlMessage::Request(question)), Some(reply)) => {
                 let answer = match question {
                     ControlRequest::Clock => self.clock(received),
-                    ControlRequest::WhoLeads(_) | ControlRequest::News { .. } => self.sectors.answer(question),
+                    ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.coordinator_of(sector)),
+                    ControlRequest::News { sector, after } => self.sectors.answer_news(sector, after),
+                    ControlRequest::BreakerOrders(theirs) => {
+                        ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
+                    }
+                    ControlRequest::Probe(host) => {
+                        let (this, asker) = (self.clone(), self.post.roster().load().node_of(&peer));
+                        supervise::spawn("witness", async move {
+                            let answer = health::witness(&this.sectors, asker, host).await;
+                            this.reply(reply, answer);
+                            drop(admitted);
+                        });
+                        return;
+                    }
                 };
-                match self.post.seal(&ControlMessage::Answer(answer), Priority::High, UNTIL_ANSWERED_US) {
-                    Some(bytes) => reply.send(bytes),
-                    None => reply.refuse("the answer is too large for one message"),
-                }
+                self.reply(reply, answer);
             }
             (Err(OpenError::Wire(WireError::UnknownVersion { .. })), Some(reply)) => {
                 reply.send(Frame::versions_answer().into());
@@ -111,6 +125,13 @@ impl Dispatcher {
                     reply.refuse("this message has no place here");
                 }
             }
+        }
+    }
+
+    fn reply(&self, reply: Reply, answer: ControlAnswer) {
+        match self.post.seal(&ControlMessage::Answer(answer), Priority::High, UNTIL_ANSWERED_US) {
+            Some(bytes) => reply.send(bytes),
+            None => reply.refuse("the answer is too large for one message"),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mesh30k_core::placement::{Choice, PlacementRequest};
+use mesh30k_core::placement::{Choice, PlacementError, PlacementRequest};
 use mesh30k_ledger::features::escrow::Escrow;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::AgentId;
@@ -98,7 +98,10 @@ impl Dispatcher {
             exclude: failed.clone(),
         };
         let carbon = carbon_table(&self.host.ledger.read(|state| query::regions(state))?);
-        let mut choices = self.host.mesh.place(&request, &carbon).await.unwrap_or_default();
+        let mut choices = match self.host.mesh.place(&request, &carbon).await {
+            Err(error @ PlacementError::Restricted(_)) => return Err(error.into()),
+            placed => placed.unwrap_or_default(),
+        };
         let mut seen = BTreeSet::new();
         choices.retain(|choice| seen.insert(choice.agent));
         choices.sort_by_key(|choice| Some(choice.agent) != order.agent);

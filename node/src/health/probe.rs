@@ -1,0 +1,53 @@
+//! Trying a suspected host: directly, then through witnesses, as SWIM does.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_core::health::{Mode, ProbeOutcome, WITNESSES_ASKED};
+use mesh30k_core::wire::Priority;
+use mesh30k_ledger::types::NodeId;
+
+use crate::sectors::{ControlAnswer, ControlRequest, SectorHandle, voters};
+
+/// Three failures in a row are no transient ones. Each pause before a try is lengthened by up to as much again.
+const PAUSES_MS: [u64; 3] = [0, 100, 200];
+/// How long a host may take to answer; twice that in a degraded mesh, where the living are busier.
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Probes a host; `witnesses` are all who could be asked, the best first.
+pub(super) async fn probe(sectors: &SectorHandle, host: NodeId, witnesses: &[NodeId]) -> ProbeOutcome {
+    for pause_ms in PAUSES_MS {
+        let jitter_ms = getrandom::u64().unwrap_or(0) % (pause_ms + 1);
+        tokio::time::sleep(Duration::from_millis(pause_ms + jitter_ms)).await;
+        if ping(sectors, host).await {
+            return ProbeOutcome::Answers;
+        }
+    }
+    let post = sectors.post();
+    let asked: Vec<NodeId> =
+        witnesses.iter().copied().filter(|node| post.reaches(*node)).take(WITNESSES_ASKED).collect();
+    let ask = |node| post.ask(node, ControlRequest::Probe(host), Priority::High, WITNESS_TIMEOUT);
+    let reached = join_all(asked.into_iter().map(ask)).await.into_iter().filter_map(|answer| match answer {
+        Ok(ControlAnswer::Reached(is_reached)) => Some(is_reached),
+        _ => None,
+    });
+    ProbeOutcome::of_witnesses(&reached.collect::<Vec<_>>(), witnesses.len())
+}
+
+/// Answers a probe. Only the voters of a host's sector can have this node call on it.
+pub(crate) async fn witness(sectors: &SectorHandle, asker: Option<NodeId>, host: NodeId) -> ControlAnswer {
+    let roster = sectors.roster();
+    let sector = roster.nodes.get(&host).and_then(|node| node.record.sector);
+    let is_voter = sector.zip(asker).is_some_and(|(sector, asker)| voters(&roster, sector).contains(&asker));
+    if is_voter || host == sectors.me() {
+        ControlAnswer::Reached(ping(sectors, host).await)
+    } else {
+        ControlAnswer::Refused(format!("only the voters of its sector ask after node {host}"))
+    }
+}
+
+async fn ping(sectors: &SectorHandle, host: NodeId) -> bool {
+    let timeout = if sectors.health().mode() > Some(Mode::Full) { 2 * PING_TIMEOUT } else { PING_TIMEOUT };
+    host == sectors.me() || sectors.post().ask(host, ControlRequest::Probe(host), Priority::High, timeout).await.is_ok()
+}
