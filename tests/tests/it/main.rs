@@ -11,6 +11,7 @@ mod council;
 mod edges;
 mod fixtures;
 mod founding;
+mod health;
 mod homes;
 mod join;
 mod lead_times;

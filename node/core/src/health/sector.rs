@@ -96,7 +96,7 @@ impl SectorMonitor {
         self.poll_breakers(now, view, &counted, rules, orders);
         let slow = self.agents.iter().filter(|(_, agent)| agent.is_slow());
         SectorHealth {
-            unseen: &counted - &self.hosts_that(|_| true),
+            unseen: counted.iter().copied().filter(|host| !self.hosts.contains_key(host)).collect(),
             absent: &counted & &self.hosts_that(|host| !host.is_up(now) || host.is_flapping(now)),
             down: self.hosts_that(|host| host.is_down),
             unsteady: &counted & &self.hosts_that(|host| host.is_unsteady(now)),

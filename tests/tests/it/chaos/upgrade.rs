@@ -78,6 +78,8 @@ fn proposal() -> Operation {
 fn cascade(operator: &Wallet) {
     // A late summary, for this machine is busy with seven nodes: what is checked is who takes part, not how exactly they arrive.
     let order = EventOrder {
+        // Without the two that stay behind the mesh soon refuses ordinary events.
+        priority: 2,
         sure_ppm: Some(EVERYBODY_PPM),
         summary_after: Duration::from_secs(3),
         ..EventOrder::cascade(Strategy::Hold)
