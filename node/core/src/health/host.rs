@@ -128,6 +128,11 @@ impl HostMonitor {
         !self.is_down && self.heartbeat.is_live(now)
     }
 
+    /// Whether it answered its last probe, though no heartbeat of it comes.
+    pub(super) fn answers(&self) -> bool {
+        self.outcome == Some(ProbeOutcome::Answers)
+    }
+
     pub(super) const fn is_flapping(&self, now: TimeUs) -> bool {
         self.flaps.1 >= FLAPS && now.since_us(self.flaps.0) < FLAP_WITHIN_US
     }

@@ -10,11 +10,14 @@ use super::host::HostMonitor;
 use super::slowness::Slowness;
 use super::{BreakerCause, BreakerStatus, HealthRules, OrderBook, ProbeOutcome};
 use crate::heartbeat::HEARTBEAT_INTERVAL_US;
+use crate::lead::Fencing;
 use crate::registry::SectorView;
 use crate::time::TimeUs;
 
 /// A host that was not heard for a day is missed no more.
 const SEEN_WITHIN_US: i64 = 24 * 3_600_000_000;
+/// A group that has committed not even a lease for so long has lost its quorum.
+const STALLED_AFTER_US: i64 = 15_000_000;
 /// From so many slow agents in one cluster on, their hosts have failed.
 const SLOW_IN_CLUSTER: usize = 3;
 /// Slow agents named in one summary, at most.
@@ -57,6 +60,8 @@ pub struct SectorMonitor {
     hosts: BTreeMap<NodeId, HostMonitor>,
     agents: BTreeMap<AgentId, Slowness>,
     sampled: TimeUs,
+    /// The group's newest position, and since when it is known.
+    committed: (Fencing, TimeUs),
     breakers: BTreeMap<Scope, Breaker>,
 }
 
@@ -68,7 +73,13 @@ impl SectorMonitor {
             (host, HostMonitor::new(now, *heartbeat, last.down.contains(&host), last.unsteady.contains(&host)))
         });
         let breakers = last.breakers.iter().map(|(scope, status)| (*scope, Breaker::resume(now, *status)));
-        Self { hosts: hosts.collect(), agents: BTreeMap::new(), sampled: now, breakers: breakers.collect() }
+        Self {
+            hosts: hosts.collect(),
+            agents: BTreeMap::new(),
+            sampled: now,
+            committed: (view.version(), now),
+            breakers: breakers.collect(),
+        }
     }
 
     /// At most `room` suspected hosts, which the caller is to probe now.
@@ -94,10 +105,16 @@ impl SectorMonitor {
         }
         let counted: BTreeSet<NodeId> = rules.census.hosts(view.sector()).map(|(host, _)| host).collect();
         self.poll_breakers(now, view, &counted, rules, orders);
+        if view.version() != self.committed.0 {
+            self.committed = (view.version(), now);
+        }
+        // Anybody may lead a cluster, and must not change the mode by withholding the heartbeats of others.
+        let has_quorum = now.since_us(self.committed.1) < STALLED_AFTER_US;
+        let is_there = |host: &HostMonitor| host.is_up(now) || has_quorum && host.answers();
         let slow = self.agents.iter().filter(|(_, agent)| agent.is_slow());
         SectorHealth {
             unseen: counted.iter().copied().filter(|host| !self.hosts.contains_key(host)).collect(),
-            absent: &counted & &self.hosts_that(|host| !host.is_up(now) || host.is_flapping(now)),
+            absent: &counted & &self.hosts_that(|host| !is_there(host) || host.is_flapping(now)),
             down: self.hosts_that(|host| host.is_down),
             unsteady: &counted & &self.hosts_that(|host| host.is_unsteady(now)),
             slow: slow.map(|(id, _)| *id).take(SLOW_NAMED_MAX).collect(),

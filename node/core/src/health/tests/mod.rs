@@ -4,7 +4,7 @@ use mesh30k_ledger::features::topology::Service;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId, TimeMs, Uftns};
 use proptest::prelude::*;
 
-use self::world::Fate::{BadLink, Dead, Slow, Up};
+use self::world::Fate::{BadLink, Dead, Muted, Slow, Up};
 use self::world::{HOSTS, World, cluster_of, standing};
 use super::BreakerCause::{Cascade, Failures, OpenSectors, ProbePassed, Recovered, Reset, TrialFailed, TrialPassed};
 use super::Mode::{DegradedLight, DegradedModerate, DegradedSevere, Emergency, Full};
@@ -137,7 +137,12 @@ fn strangers_force_no_mode_and_open_no_breaker() {
     world.run(120, Dead, |host| host < 590);
     assert_eq!((world.view.down.len(), world.modes.len(), world.breakers.len()), (590, 0, 0));
 
-    // Nor where they coordinate.
+    // Nor where they lead,
+    world.run(120, Muted, |host| host >= 590);
+    world.run(30, Dead, |host| host < 590);
+    assert_eq!((world.modes.len(), world.breakers.len()), (0, 0));
+
+    // or coordinate.
     let (now, open) = (world.now(), BreakerStatus { cause: Cascade, since: world.now() });
     let breakers = (0..6).map(|id| Scope::Sector(SectorId(id))).chain([Scope::Global]).map(|scope| (scope, open));
     let all = || (0..600).map(NodeId).collect();

@@ -39,6 +39,8 @@ pub(super) enum Fate {
     Slow,
     /// Witnesses reach it, its coordinator does not.
     BadLink,
+    /// Its lead drops its heartbeats.
+    Muted,
     Dead,
 }
 
@@ -121,7 +123,11 @@ impl World {
         });
         assert_eq!(registry.apply(Fencing::new(1, second), batches), []);
         for host in monitor.begin_probes(now, 32) {
-            monitor.on_probe(now, host, ProbeOutcome::of_witnesses(&[false, fate(host.0) != Fate::Dead], 3));
+            let outcome = match fate(host.0) {
+                Fate::Muted => ProbeOutcome::Answers,
+                fate => ProbeOutcome::of_witnesses(&[false, fate != Fate::Dead], 3),
+            };
+            monitor.on_probe(now, host, outcome);
         }
         let health = monitor.poll(now, registry.view(), &self.rules, &self.orders);
         if !self.cut_off.contains(&(sector as u32)) {
