@@ -13,6 +13,7 @@
 
 pub mod attached;
 pub mod clock;
+pub mod conflict;
 pub mod council;
 pub mod delay;
 pub mod event;

@@ -48,6 +48,7 @@ pub enum Absence {
     OverBudget,
     Failed,
     TooLong,
+    Quarantined,
 }
 
 impl fmt::Display for Absence {
@@ -59,6 +60,7 @@ impl fmt::Display for Absence {
             Self::OverBudget => "asked too often",
             Self::Failed => "its program failed",
             Self::TooLong => "answer too long",
+            Self::Quarantined => "in quarantine",
         })
     }
 }

@@ -1,6 +1,7 @@
 //! What the leader of a sector group does beside leading it.
 
 use super::{Fencing, LeaseManager, SectorEffect, SectorEntry, SectorNews, SectorState};
+use crate::conflict::ConflictCounts;
 use crate::heartbeat::{Coalescer, VerifiedBatch};
 use crate::registry::{SectorSummary, SectorView};
 use crate::time::MeshTimeUs;
@@ -48,6 +49,7 @@ pub struct SectorCoordinator {
     coalescer: Coalescer,
     lease_manager: LeaseManager,
     told: Fencing,
+    told_conflicts: ConflictCounts,
     next_news: MeshTimeUs,
     next_summary: MeshTimeUs,
     last_summary: MeshTimeUs,
@@ -66,6 +68,7 @@ impl SectorCoordinator {
             coalescer: Coalescer::new(),
             lease_manager: LeaseManager::new(),
             told: Fencing::NONE,
+            told_conflicts: ConflictCounts::default(),
             next_news: MeshTimeUs(i64::MIN),
             next_summary: MeshTimeUs(i64::MIN),
             last_summary: MeshTimeUs(i64::MIN),
@@ -189,14 +192,21 @@ impl SectorCoordinator {
             self.next_news = now.plus_us(DELTA_EVERY_US);
             actions.push(CoordinatorAction::GossipNews(news));
         }
+        let conflicts = state.conflicts().counts();
+        if conflicts != self.told_conflicts {
+            // An operator may have to act.
+            self.next_summary = self.next_summary.min(now.plus_us(SUMMARY_SHARE_US));
+        }
         if self.next_summary <= now {
             self.last_summary = now;
+            self.told_conflicts = conflicts;
             self.next_summary = now.plus_us(self.summary_period_us);
             actions.push(CoordinatorAction::GossipSummary(SectorSummary {
                 sector: self.sector,
                 version: state.applied(),
                 at: stamp,
                 clusters: view.cluster_summaries(now),
+                conflicts,
             }));
         }
         actions.extend(self.requests(now));

@@ -1,6 +1,7 @@
 //! What a sector group orders, and what comes of it.
 
 use super::{Fencing, Lease, LeaseError, LeaseGrant};
+use crate::conflict::{Conflict, Resolution};
 use crate::heartbeat::{CommittedBatch, SignedHostBatch, StoreError};
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
@@ -17,6 +18,10 @@ pub enum SectorEntry {
     HostBatches(Vec<SignedHostBatch>),
     /// Leases of cluster leads.
     Leases(Vec<LeaseGrant>),
+    /// What the coordinator has examined.
+    Conflicts(Vec<Conflict>),
+    /// Verdicts, by the numbers of their cases.
+    Resolutions(Vec<(u64, Resolution)>),
 }
 
 /// What applying an entry changed, or why a part of it changed nothing.

@@ -1,6 +1,7 @@
 //! What a sector's voters tell everybody else.
 
 use super::{Fencing, Lease, SectorState};
+use crate::conflict::Quarantine;
 use crate::heartbeat::CommittedBatch;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
@@ -22,6 +23,8 @@ pub struct SectorNews {
     pub batches: Vec<CommittedBatch>,
     /// Leases granted after `from` and not replaced since.
     pub leases: Vec<Lease>,
+    /// Who is in quarantine, if that changed after `from`.
+    pub quarantine: Option<Quarantine>,
 }
 
 impl SectorNews {
@@ -34,13 +37,14 @@ impl SectorNews {
             to: state.applied(),
             batches: state.batches().since(from).iter().map(|batch| (**batch).clone()).collect(),
             leases: state.leases().iter().filter(|lease| lease.fencing > from).copied().collect(),
+            quarantine: state.conflicts().quarantine().after(from),
         }
     }
 
     /// Whether there is nothing to tell.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.batches.is_empty() && self.leases.is_empty()
+        self.batches.is_empty() && self.leases.is_empty() && self.quarantine.is_none()
     }
 
     /// The canonical bytes.

@@ -1,6 +1,7 @@
 //! What a sector's registry was at the end of each period, as its group's log says.
 
 use super::{LEASE_US, LeaseGrant};
+use crate::conflict::ConflictLog;
 use crate::heartbeat::BatchStore;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec;
@@ -17,6 +18,8 @@ pub struct RegistrySeal {
     pub period: u64,
     /// Its root then, see [`registry_root`].
     pub root: Hash,
+    /// Head of the sector's conflict log then.
+    pub conflicts_head: Hash,
 }
 
 /// The seals of the last periods, a function of the log alone: time is what the grants of leases say, which every living cluster's
@@ -52,7 +55,7 @@ impl RegistrySeals {
     }
 
     /// Takes the time from grants that the group ordered, before they take effect.
-    pub(super) fn on_grants(&mut self, grants: &[LeaseGrant], batches: &BatchStore) {
+    pub(super) fn on_grants(&mut self, grants: &[LeaseGrant], batches: &BatchStore, conflicts: &ConflictLog) {
         let Some(period) = grants.iter().filter_map(decided_in).max() else { return };
         let before = self.running.replace(period);
         // Nobody knows what a registry was before its first grant. A coordinator whose clock is behind turns time back, and
@@ -62,7 +65,7 @@ impl RegistrySeals {
             if self.kept.len() >= SEALS_KEPT {
                 self.kept.remove(0);
             }
-            self.kept.push(RegistrySeal { period, root: registry_root(batches) });
+            self.kept.push(RegistrySeal { period, root: registry_root(batches), conflicts_head: conflicts.head() });
         }
     }
 

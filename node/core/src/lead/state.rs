@@ -3,6 +3,7 @@
 use super::{
     Fencing, Lease, LeaseGrant, LeaseTable, RegistrySeal, RegistrySeals, SealError, SectorEffect, SectorEntry,
 };
+use crate::conflict::{BrokenChain, ConflictLog, verify_chain};
 use crate::heartbeat::{BatchError, BatchStore, CommittedBatch, SignedHostBatch, StoreError, VerifiedBatch};
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
@@ -11,8 +12,8 @@ use mesh30k_ledger::types::SectorId;
 /// Most bytes of a snapshot.
 pub const MAX_SECTOR_SNAPSHOT_BYTES: usize = 64 << 20;
 
-/// What a sector group has agreed on: the newest batches of its hosts, the leases of its leads, and what the registry was
-/// at the end of the last periods.
+/// What a sector group has agreed on: the newest batches of its hosts, the leases of its leads, its conflicts, and what the
+/// registry was at the end of the last periods.
 ///
 /// Pure in the entries and their positions: it knows neither the ledger nor the time, which differ from voter to voter.
 #[derive(Clone, Debug)]
@@ -22,6 +23,7 @@ pub struct SectorState {
     batches: BatchStore,
     leases: LeaseTable,
     seals: RegistrySeals,
+    conflicts: ConflictLog,
 }
 
 /// Why a snapshot was refused.
@@ -45,6 +47,8 @@ pub enum SectorStateError {
     /// It holds seals that no log makes.
     #[error("sector snapshot holds bad seals")]
     Seals(#[from] SealError),
+    #[error("sector snapshot holds a conflict log that was altered")]
+    Conflicts(#[from] BrokenChain),
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -54,18 +58,20 @@ struct Snapshot {
     batches: Vec<CommittedBatch>,
     leases: Vec<Lease>,
     seals: RegistrySeals,
+    conflicts: ConflictLog,
 }
 
 impl SectorState {
     /// The state before the first entry.
     #[must_use]
-    pub const fn new(sector: SectorId) -> Self {
+    pub fn new(sector: SectorId) -> Self {
         Self {
             sector,
             applied: Fencing::NONE,
             batches: BatchStore::new(),
             leases: LeaseTable::new(),
             seals: RegistrySeals::new(),
+            conflicts: ConflictLog::default(),
         }
     }
 
@@ -81,8 +87,16 @@ impl SectorState {
                 batches.into_iter().map(|signed| self.apply_batch(position, signed)).collect()
             }
             Ok(SectorEntry::Leases(grants)) => {
-                self.seals.on_grants(&grants, &self.batches);
+                self.seals.on_grants(&grants, &self.batches, &self.conflicts);
                 grants.into_iter().map(|grant| self.apply_grant(position, grant)).collect()
+            }
+            Ok(SectorEntry::Conflicts(conflicts)) => {
+                self.conflicts.append(position, conflicts);
+                Vec::new()
+            }
+            Ok(SectorEntry::Resolutions(resolutions)) => {
+                self.conflicts.resolve(position, resolutions);
+                Vec::new()
             }
             Err(_) => vec![SectorEffect::Unreadable],
         }
@@ -136,6 +150,11 @@ impl SectorState {
         &self.leases
     }
 
+    #[must_use]
+    pub const fn conflicts(&self) -> &ConflictLog {
+        &self.conflicts
+    }
+
     /// What the registry was at the end of a period; nothing while it runs, or when that was too long ago.
     #[must_use]
     pub fn seal(&self, period: u64) -> Option<RegistrySeal> {
@@ -151,6 +170,7 @@ impl SectorState {
             batches: self.batches.since(Fencing::NONE).iter().map(|batch| (**batch).clone()).collect(),
             leases: self.leases.iter().copied().collect(),
             seals: self.seals.clone(),
+            conflicts: self.conflicts.clone(),
         })
     }
 
@@ -164,7 +184,13 @@ impl SectorState {
             return Err(SectorStateError::WrongSector { found: snapshot.sector, expected: sector });
         }
         snapshot.seals.check()?;
-        let mut state = Self { applied: snapshot.applied, seals: snapshot.seals, ..Self::new(sector) };
+        verify_chain(snapshot.conflicts.chain(0))?;
+        let mut state = Self {
+            applied: snapshot.applied,
+            seals: snapshot.seals,
+            conflicts: snapshot.conflicts,
+            ..Self::new(sector)
+        };
         for CommittedBatch { position, signed } in snapshot.batches {
             state.batches.put_told(position, VerifiedBatch::trusted(signed)?)?;
         }

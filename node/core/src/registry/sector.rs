@@ -4,7 +4,8 @@ use super::membership::Membership;
 use super::rankings::Rankings;
 use super::row::Row;
 use super::view::{HostHeartbeat, SectorView};
-use super::{AgentRegistration, Record};
+use super::{AgentRegistration, AgentState, Record};
+use crate::conflict::Quarantine;
 use crate::heartbeat::{BatchKind, BatchStore, CommittedBatch, HostBatch, StoreError, VerifiedBatch};
 use crate::lead::Fencing;
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
@@ -31,6 +32,7 @@ pub struct Registry {
     registrations: BTreeMap<AgentId, AgentRegistration>,
     registrations_of: BTreeMap<NodeId, BTreeSet<AgentId>>,
     batches: BatchStore,
+    quarantine: Quarantine,
     view: Arc<SectorView>,
 }
 
@@ -42,6 +44,7 @@ impl Registry {
             registrations: BTreeMap::new(),
             registrations_of: BTreeMap::new(),
             batches: BatchStore::new(),
+            quarantine: Quarantine::default(),
             view: Arc::new(SectorView::empty(sector)),
         }
     }
@@ -74,6 +77,19 @@ impl Registry {
             self.registrations_of.entry(registration.host).or_default().insert(registration.agent);
         }
         self.view = Arc::new(self.rebuilt(self.view.version));
+    }
+
+    #[must_use]
+    pub const fn quarantine(&self) -> &Quarantine {
+        &self.quarantine
+    }
+
+    /// These agents are quarantined, whatever their hosts report. An older word changes nothing.
+    pub fn set_quarantine(&mut self, quarantine: Quarantine) {
+        if quarantine.since > self.quarantine.since {
+            self.quarantine = quarantine;
+            self.view = Arc::new(self.rebuilt(self.view.version));
+        }
     }
 
     /// Takes in the batches of one committed entry and publishes one view. What is stale changes nothing and is
@@ -198,7 +214,9 @@ impl Registry {
     fn record_of(&self, agent: AgentId) -> Option<Record> {
         let registration = self.registrations.get(&agent)?;
         let (report, sent, sequence) = self.batches.report(registration.host, agent)?;
-        Some(Record::new(registration, report, sent, sequence))
+        let record = Record::new(registration, report, sent, sequence);
+        let state = if self.quarantine.agents.contains(&agent) { AgentState::Quarantined } else { record.state };
+        Some(Record { state, ..record })
     }
 }
 

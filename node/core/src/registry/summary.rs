@@ -1,6 +1,7 @@
 //! Statistics that merge upward: cluster to sector to mesh.
 
 use super::{AgentState, Capabilities, LogSketch, Record};
+use crate::conflict::ConflictCounts;
 use crate::lead::Fencing;
 use crate::wire::Hlc;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -168,6 +169,7 @@ pub struct SectorSummary {
     pub at: Hlc,
     /// One summary for each cluster, by the cluster's index.
     pub clusters: BTreeMap<u32, Summary>,
+    pub conflicts: ConflictCounts,
 }
 
 impl SectorSummary {

@@ -41,7 +41,7 @@ pub enum Priority {
 
 /// A mesh message: what everybody on its way needs to judge it, and a body for its receiver.
 ///
-/// Nothing reads `correlation`, `causation` and `priority` on the way: they are for whoever traces messages.
+/// Nothing reads `priority` on the way: it is for whoever traces messages.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Envelope {
     /// Protocol version, first in every version's encoding.
@@ -50,11 +50,7 @@ pub struct Envelope {
     pub chain: Hash,
     /// Id of this message; duplicates are dropped by it.
     pub id: MessageId,
-    /// Id of the message that opened the conversation; its own id in the first message.
-    pub correlation: MessageId,
-    /// Id of the message this one answers or follows from.
-    pub causation: Option<MessageId>,
-    /// The sender's hybrid logical time.
+    /// The sender's hybrid logical time; the receiver's moves past it, so that an answer is stamped later than its question.
     pub hlc: Hlc,
     /// Mesh time after which the message is void.
     pub expires: MeshTimeUs,
@@ -153,7 +149,7 @@ impl Frame {
 }
 
 impl Envelope {
-    /// An unsigned message of this build's version that opens a conversation.
+    /// An unsigned message of this build's version.
     #[must_use]
     pub const fn new(
         chain: Hash,
@@ -167,8 +163,6 @@ impl Envelope {
             version: PROTOCOL_VERSION,
             chain,
             id,
-            correlation: id,
-            causation: None,
             hlc,
             expires,
             priority,
@@ -176,14 +170,6 @@ impl Envelope {
             body,
             signature: None,
         }
-    }
-
-    /// This message as the answer to (or consequence of) `cause`.
-    #[must_use]
-    pub fn in_reply_to(mut self, cause: &Self) -> Self {
-        self.correlation = cause.correlation;
-        self.causation = Some(cause.id);
-        self
     }
 
     /// The canonical bytes.
