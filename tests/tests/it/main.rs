@@ -7,6 +7,7 @@ mod api;
 mod carbon;
 mod chaos;
 mod clients;
+mod conflicts;
 mod council;
 mod edges;
 mod fixtures;

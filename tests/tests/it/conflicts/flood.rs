@@ -1,0 +1,104 @@
+//! Ten thousand planted conflicts of all kinds, while first the coordinator is killed and then everybody.
+
+use mesh30k_api::conflicts::ConflictChain;
+use mesh30k_api::harness::Plant;
+use mesh30k_core::conflict::{Conflict, ContextPoll, Finding, Observation, SignedTestimony, Testimony};
+use mesh30k_core::event::EventId;
+use mesh30k_core::time::TimeUs;
+use mesh30k_core::wire::Hlc;
+use mesh30k_ledger::features::escrow::TaskReceipt;
+use mesh30k_ledger::keys::Signature;
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId, TimeMs};
+use mesh30k_tests::cli::Shell;
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::{Stopwatch, wait_until};
+
+use super::{MINUTE, cases, plant};
+
+const PLANTED: u64 = 10_000;
+/// Their agents are counted from here, and are none of the mesh's.
+const FIRST_AGENT: u64 = 1_000_000;
+
+/// Every sort of conflict, with the state that it must come to.
+fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
+    let (expected, found, signed) = (Hash::of(&[0; 32]), Hash::of(b"wrong"), receipt.report.output);
+    let (cause, effect) = (Hlc::default(), Hlc { wall: TimeUs(1), logical: 0 });
+    let right = Testimony { agent: AgentId(0), input: Hash::ZERO, digest: expected, context: expected, cause, effect };
+    let wrong = Testimony { digest: found, context: found, effect: cause, ..right };
+    let [right, wrong] = [right, wrong].map(|testimony| SignedTestimony { testimony, signature: Signature([0; 64]) });
+    let polled = |answer, agreeing| Finding::Polled { answer, poll: ContextPoll { agreeing, differing: 2 } };
+    let digest = || Observation::Digest { event: EventId::new(TimeUs(0), &[0; 32]), expected, said: "no".to_owned() };
+    let (probe, context) = (|| Observation::Probe { expected, found }, || Observation::Context { expected, found });
+    let paradox = || Observation::Paradox { cause: effect, effect: cause };
+    let repeat = || Observation::Repeat { receipt: Box::new(receipt), expected };
+    let output = || Observation::Output { receipt: Box::new(receipt), found };
+    vec![
+        (digest(), Finding::Asked(wrong), "quarantined"),
+        (digest(), Finding::Asked(right), "dismissed"),
+        (probe(), Finding::Asked(wrong), "quarantined"),
+        (probe(), Finding::Asked(right), "dismissed"),
+        (probe(), Finding::Nothing, "open"),
+        (context(), polled(wrong, 3), "quarantined"),
+        (context(), polled(right, 3), "dismissed"),
+        (context(), polled(wrong, 2), "open"),
+        (paradox(), Finding::Asked(wrong), "upheld"),
+        (paradox(), Finding::Asked(right), "dismissed"),
+        (repeat(), Finding::Ran(expected), "quarantined"),
+        (repeat(), Finding::Ran(signed), "dismissed"),
+        (repeat(), Finding::Nothing, "open"),
+        (output(), Finding::Ran(found), "quarantined"),
+        (output(), Finding::Ran(signed), "open"),
+        (Observation::Failure { escrow: found }, Finding::Admitted, "upheld"),
+    ]
+}
+
+pub(super) fn ten_thousand_outlive_every_voter(mesh: &mut TestMesh, shell: &Shell) {
+    let (before, begun) = (wait_until("a list", MINUTE, || cases(mesh)), Stopwatch::start());
+    let sorts = sorts(*before.iter().find_map(|row| row.case.conflict.observation.receipt()).unwrap());
+    let make = |(index, (observation, finding, state))| {
+        let agent = AgentId(FIRST_AGENT + index);
+        (Conflict { at: TimeMs(index), agent, reporter: NodeId(0), observation, finding }, state)
+    };
+    let (planted, states): (Vec<Conflict>, Vec<&str>) = (0..PLANTED).zip(sorts.into_iter().cycle()).map(make).unzip();
+    for (turn, some) in planted.chunks(500).enumerate() {
+        let coordinator = log(mesh, some);
+        if turn == 10 {
+            mesh.kill(coordinator);
+            // As if its answer had died with it.
+            log(mesh, some);
+            mesh.restart(coordinator);
+        }
+    }
+    eprintln!("{PLANTED} conflicts were logged in {:.1?}, an election included", begun.elapsed());
+    mesh.numbers().into_iter().for_each(|number| mesh.kill(number));
+    mesh.numbers().into_iter().for_each(|number| mesh.restart(number));
+
+    let queue = wait_until("the queue is back", MINUTE, || cases(mesh));
+    let priorities: Vec<u8> = queue.iter().map(|row| row.case.conflict.observation.priority()).collect();
+    assert!(queue.iter().all(|row| row.case.is_open()) && priorities.is_sorted_by(|a, b| a >= b), "{priorities:?}");
+    assert_eq!((priorities[624], priorities[999]), (4, 3));
+    let chain: ConflictChain = wait_until("the chain verifies", MINUTE, || {
+        let answer = shell.run(&["--json", "conflict", "verify", "0"]);
+        serde_json::from_str(&answer.stdout).map_err(|_| answer.stderr)
+    });
+    let kept = chain.records.iter().map(|record| &record.case).filter(|case| case.conflict.agent.0 >= FIRST_AGENT);
+    assert_eq!(kept.clone().count(), planted.len());
+    for (case, wanted) in kept.zip(planted.iter().zip(states)) {
+        assert_eq!((&case.conflict, case.state()), wanted);
+    }
+    wait_until("the status counts them", MINUTE, || {
+        let counts = mesh.status(1).map_err(|error| error.to_string())?.conflicts;
+        if counts.open >= 2_500 && counts.urgent >= 625 { Ok(()) } else { Err(format!("{counts:?}")) }
+    });
+}
+
+/// Gives the node that acknowledged them.
+fn log(mesh: &TestMesh, conflicts: &[Conflict]) -> u32 {
+    let conflicts = Plant::Conflicts { sector: SectorId(0), conflicts: conflicts.to_vec() };
+    let nothing = Plant::Conflicts { sector: SectorId(0), conflicts: Vec::new() };
+    wait_until("a coordinator takes them", MINUTE, || {
+        let number =
+            mesh.numbers().into_iter().find(|number| plant(mesh, *number, &nothing).is_ok()).ok_or("none is")?;
+        plant(mesh, number, &conflicts).map(|()| number)
+    })
+}

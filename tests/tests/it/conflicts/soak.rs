@@ -1,0 +1,118 @@
+//! One host in ten flaps and one agent in twenty lies, for `SOAK_MINUTES`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mesh30k_api::client::events::{self, EventOrder};
+use mesh30k_api::conflicts::ConflictRow;
+use mesh30k_api::harness::Fault;
+use mesh30k_core::conflict::{ResolveOrder, Verdict};
+use mesh30k_core::event::Strategy;
+use mesh30k_ledger::types::AgentId;
+use mesh30k_testnet::layout::OPERATOR;
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::{Stopwatch, wait_until};
+
+use super::{MINUTE, PACE, cases, held, machines, set_fault};
+
+const AGENTS: u32 = 300;
+const FLAPPER: u32 = 10;
+const FLAP_EVERY: Duration = Duration::from_secs(20);
+/// So often the liars are released and others begin: at another moment of the flapping each time.
+const ROUND: Duration = Duration::from_secs(67);
+
+/// Of honest agents on steady hosts, by true time.
+#[derive(Debug, Default)]
+struct Arrivals {
+    events: u32,
+    wanted: usize,
+    released: usize,
+    within_10ms: usize,
+}
+
+impl Arrivals {
+    /// A cascade asks nothing, so it is the probes that have to find the liars.
+    fn add(&mut self, mesh: &TestMesh, honest: &BTreeSet<AgentId>) {
+        (self.events, self.wanted) = (self.events + 1, self.wanted + honest.len());
+        let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventOrder::cascade(Strategy::Hold), MINUTE);
+        let Ok((started, _)) = ran.inspect_err(|error| eprintln!("no event: {error}")) else { return };
+        let nodes: Vec<_> = mesh.others(FLAPPER).into_iter().map(|number| mesh.api(number)).collect();
+        let mut rows = events::truth(&nodes, started.id).unwrap().unwrap();
+        rows.retain(|row| honest.contains(&row.agent));
+        rows.sort_by_key(|row| (row.agent, row.error_us));
+        rows.dedup_by_key(|row| row.agent);
+        self.released += rows.len();
+        self.within_10ms += rows.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+    }
+
+    fn percent(&self) -> f64 {
+        100.0 * self.within_10ms as f64 / self.wanted as f64
+    }
+}
+
+#[test]
+#[ignore = "an hour on a quiet machine, or as told: `SOAK_MINUTES=5 make soak ARGS=conflicts::`"]
+fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
+    let length = MINUTE * std::env::var("SOAK_MINUTES").map_or(60, |minutes| minutes.parse().unwrap());
+    let mut mesh = TestMesh::start(10, 4, AGENTS);
+    let flapper = mesh.status(FLAPPER).unwrap().node.unwrap();
+    let steady: BTreeSet<AgentId> =
+        machines(&mesh).iter().filter(|row| row.host != flapper).map(|row| row.agent).collect();
+    let (mut before, mut during) = (Arrivals::default(), Arrivals::default());
+    (0..15).for_each(|_| before.add(&mesh, &steady));
+    let (begun, mut flapped, mut is_up) = (Stopwatch::start(), Stopwatch::start(), true);
+    let (mut times, count) = (Vec::new(), AGENTS as usize / 20);
+    for round in (0..).take_while(|_| begun.elapsed() < length) {
+        let spread = steady.iter().cycle().skip(round).step_by(steady.len() / count);
+        let liars: Vec<AgentId> = spread.take(count).copied().collect();
+        let honest = steady.iter().filter(|agent| !liars.contains(agent)).copied().collect();
+        mesh.others(FLAPPER).into_iter().for_each(|number| set_fault(&mesh, number, &liars, Some(Fault::Lie)));
+        let (lying, mut caught) = (Stopwatch::start(), BTreeMap::new());
+        while lying.elapsed() < ROUND {
+            if flapped.elapsed() >= FLAP_EVERY {
+                if is_up {
+                    mesh.kill(FLAPPER)
+                } else {
+                    mesh.restart(FLAPPER)
+                }
+                (flapped, is_up) = (Stopwatch::start(), !is_up);
+            }
+            during.add(&mesh, &honest);
+            for agent in held(&mesh, 1).unwrap_or_default() {
+                assert!(liars.contains(&agent), "agent {agent} is honest: {:?}", cases(&mesh));
+                caught.entry(agent).or_insert_with(|| lying.elapsed());
+            }
+            std::thread::sleep(PACE);
+        }
+        assert!(caught.len() == count && caught.values().all(|after| *after <= MINUTE), "{liars:?}: {caught:?}");
+        times.extend(caught.into_values());
+        release(&mesh, &liars);
+        eprintln!("after {:.0?}: {:.2} % of {during:?}", begun.elapsed(), during.percent());
+    }
+    times.sort();
+    eprintln!("before: {:.2} % of {before:?}", before.percent());
+    eprintln!(
+        "{} liars were held after {:.1?} (median), {:.1?} at most",
+        times.len(),
+        times[times.len() / 2],
+        times[times.len() - 1]
+    );
+    let logged = wait_until("a list", MINUTE, || cases(&mesh));
+    let convicted = logged.iter().filter(|row| row.case.conflict.convicts()).count();
+    assert!(convicted <= times.len(), "somebody was in quarantine between two looks: {logged:?}");
+    assert!(during.percent() >= 99.0, "{during:?}, and before {before:?}");
+}
+
+fn release(mesh: &TestMesh, liars: &[AgentId]) {
+    mesh.others(FLAPPER).into_iter().for_each(|number| set_fault(mesh, number, liars, None));
+    let operator = mesh.wallet(OPERATOR, 1);
+    wait_until("all are free", MINUTE, || {
+        for row in cases(mesh)?.iter().filter(|row| row.case.quarantines()) {
+            let order = ResolveOrder { conflict: row.id(), verdict: Verdict::Released, reason: "mended".to_owned() };
+            let sent = operator.client().post::<_, ConflictRow>("/v1/conflicts/resolutions", &operator.order(order));
+            sent.map_err(|error| error.to_string())?;
+        }
+        let (found, told) = (held(mesh, 1)?, mesh.status(1).unwrap().conflicts);
+        if found.is_empty() && told.quarantined == 0 { Ok(()) } else { Err(format!("{found:?}, {told:?}")) }
+    });
+}
