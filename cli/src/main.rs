@@ -101,6 +101,9 @@ enum Command {
     /// What accounts answer with for what they do.
     #[command(subcommand)]
     Stake(cmd::stake::Stake),
+    /// What contradicted, and who is in quarantine for it.
+    #[command(subcommand)]
+    Conflict(cmd::conflict::Conflict),
     /// Propose and vote.
     #[command(subcommand)]
     Gov(cmd::gov::Gov),
@@ -157,6 +160,7 @@ fn main() -> std::process::ExitCode {
         Command::Contribution(command) => command.run(&session),
         Command::Quota(command) => command.run(&session),
         Command::Stake(command) => command.run(&session),
+        Command::Conflict(command) => command.run(&session),
         Command::Gov(command) => command.run(&session),
         Command::Breaker(command) => command.run(&session),
         Command::Journal(command) => command.run(&session),

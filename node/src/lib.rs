@@ -5,6 +5,7 @@ mod agents;
 pub mod api;
 pub mod archive;
 pub mod attached;
+pub mod conflicts;
 pub mod disk;
 pub mod duties;
 mod gossip;

@@ -173,6 +173,7 @@ mod tests {
 
     fn status(not_ready: &[&str]) -> Option<Status> {
         Some(Status {
+            conflicts: Default::default(),
             version: String::new(),
             chain: String::new(),
             genesis: Hash::ZERO,

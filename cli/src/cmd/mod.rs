@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod breaker;
 pub(crate) mod carbon;
+pub(crate) mod conflict;
 pub(crate) mod contribution;
 pub(crate) mod dashboard;
 pub(crate) mod describe;

@@ -100,7 +100,7 @@ pub struct EventReport {
     pub transit: u64,
     /// Contradicted.
     pub conflict: u64,
-    /// Of those that never answered: they are gone, frozen or unmeasured, so nobody asked them, and nobody took their place.
+    /// Of those that never answered: they are gone, frozen, quarantined or unmeasured, so nobody asked them, and nobody took their place.
     #[serde(default)]
     pub unattended: u64,
     /// Who contradicted in what, the lowest agents first; of a crowd only some.

@@ -1,6 +1,7 @@
 //! `/v1/harness`: the truth by the machine's clock; only on local test networks.
 
-use mesh30k_ledger::types::{AgentClass, AgentId, Hash};
+use mesh30k_core::conflict::{Conflict, Observation};
+use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -29,4 +30,31 @@ pub struct PauseRow {
     pub paused: u64,
     /// True time at which the last of them was paused, microseconds since the Unix epoch.
     pub paused_at_us: i64,
+}
+
+/// How a hosted agent misbehaves, until its node's process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "PlantedFault")]
+pub enum Fault {
+    /// Its digests and the outputs of its tasks are wrong.
+    Lie,
+    /// It hands out another output than it signs for.
+    Forge,
+    /// It has another context, until that is reloaded.
+    WrongContext,
+    /// Its host stamps answers before their questions.
+    Paradox,
+}
+
+/// `POST /v1/harness/conflicts`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Plant {
+    /// Those of these agents that the node hosts misbehave, or no longer.
+    Fault { agents: Vec<AgentId>, fault: Option<Fault> },
+    /// The node reports this of these agents, true or not.
+    Suspicion { agents: Vec<AgentId>, observation: Observation },
+    /// The node, which coordinates the sector, logs these as if it had examined them.
+    Conflicts { sector: SectorId, conflicts: Vec<Conflict> },
 }

@@ -13,6 +13,7 @@ pub mod carbon;
 pub mod claims;
 pub mod client;
 mod clock;
+pub mod conflicts;
 pub mod contributions;
 pub mod councils;
 pub mod earnings;

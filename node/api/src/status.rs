@@ -1,5 +1,6 @@
 //! `GET /v1/status`: how a node is, and what it does for the ledger by itself.
 
+use mesh30k_core::conflict::ConflictCounts;
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 use schemars::JsonSchema;
@@ -56,6 +57,9 @@ pub struct Status {
     /// The mode, what failed, and the first 16 breakers that are not closed.
     #[serde(default)]
     pub health: HealthReport,
+    /// Of the whole mesh, as the sectors' coordinators last told.
+    #[serde(default)]
+    pub conflicts: ConflictCounts,
     /// What the node does for the ledger by itself, and when it last did.
     pub duties: Vec<DutyRow>,
     /// How the delays of the hosted agents come about, in words; empty when nothing is replayed.

@@ -1,10 +1,11 @@
 //! What orchestrator, coordinator, lead and host share: time, who is where, the rules in force, and the way to other nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh30k_core::event::EventId;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId};
 use mesh30k_runtime::roster::SharedRoster;
 
 use super::book::{Book, EVENTS_MAX};
@@ -24,6 +25,7 @@ pub(super) struct Context {
     pub(super) topology: Topology,
     pub(super) rules: Arc<Rules>,
     pub(super) freezes: Arc<FreezeView>,
+    pub(super) quarantined: Arc<BTreeSet<AgentId>>,
     pub(super) transport: Transport,
     pub(super) shared: Arc<Shared>,
     /// Events whose signature was checked, by what exactly was checked.
@@ -47,6 +49,7 @@ impl Context {
             topology: Topology::default(),
             rules: shared.rules(),
             freezes: shared.freezes(),
+            quarantined: shared.quarantined.load_full(),
             transport,
             shared,
             verified: Book::new(EVENTS_MAX),
@@ -75,6 +78,12 @@ impl Context {
             self.topology = Topology::new(roster, self.me);
         }
         moved
+    }
+
+    /// Reads again who is in quarantine; true when that changed.
+    pub(super) fn refresh_quarantine(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.quarantined, self.shared.quarantined.load_full());
+        !Arc::ptr_eq(&before, &self.quarantined)
     }
 
     /// Reads the freezes again; true when they changed.

@@ -1,5 +1,6 @@
 //! The arrival thread as the rest of the node sees it.
 
+mod conflicts;
 mod councils;
 
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ use super::topology::Selection;
 use super::view::RulesSource;
 use super::warm_up::WarmUp;
 use mesh30k_api::events::{EventReport, GatherAnswer, PlanAnswer, PlanRequest};
-use mesh30k_api::harness::{PauseRow, ReleaseRow};
+use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
 use mesh30k_core::freeze::FreezeView;
 
 struct Inner {
@@ -197,6 +198,7 @@ impl ArrivalHandle {
         let report = |(agent, (impedance, drift_ppm, frozen))| {
             let state = if frozen { AgentState::Frozen } else { AgentState::Active };
             let reliability_ppm = self.0.shared.reliability_ppm(agent);
+            let context = self.harness().distort(agent, Fault::WrongContext, context);
             AgentReport { impedance, reliability_ppm, drift_ppm, state, context, ..AgentReport::unmeasured(agent) }
         };
         agents.into_iter().map(report).collect()

@@ -1,13 +1,14 @@
-//! The truth about releases and pauses on this machine, kept only on local test networks and never read by the mesh.
+//! The truth about releases and pauses on this machine, which the mesh never reads, and faults planted in its agents; only on local
+//! test networks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_core::event::EventId;
 use mesh30k_core::hosted::HarnessRecord;
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AgentId, Hash};
 
-use mesh30k_api::harness::{PauseRow, ReleaseRow};
+use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
 
 /// Events remembered.
 const EVENTS_MAX: usize = 32;
@@ -21,6 +22,7 @@ struct Records {
     events: BTreeMap<EventId, BTreeMap<Place, Truth>>,
     order: VecDeque<EventId>,
     pauses: VecDeque<PauseRow>,
+    faults: BTreeMap<AgentId, Fault>,
 }
 
 /// A slot and who releases it. A standby may be hosted beside the agent it stands by for, and each has a clock of its own.
@@ -98,6 +100,33 @@ impl Harness {
     #[must_use]
     pub fn pauses(&self) -> Option<Vec<PauseRow>> {
         Some(self.lock()?.pauses.iter().rev().cloned().collect())
+    }
+
+    /// An agent misbehaves from now on, or no longer.
+    pub fn set_fault(&self, agent: AgentId, fault: Option<Fault>) {
+        let Some(mut records) = self.lock() else { return };
+        records.faults.remove(&agent);
+        if let Some(fault) = fault.filter(|_| records.faults.len() < AGENTS_MAX) {
+            records.faults.insert(agent, fault);
+        }
+    }
+
+    /// Whether this fault is planted in the agent.
+    #[must_use]
+    pub fn has(&self, agent: AgentId, fault: Fault) -> bool {
+        self.lock().is_some_and(|records| records.faults.get(&agent) == Some(&fault))
+    }
+
+    /// Whether it is planted in any.
+    #[must_use]
+    pub fn has_any(&self, fault: Fault) -> bool {
+        self.lock().is_some_and(|records| records.faults.values().any(|planted| *planted == fault))
+    }
+
+    /// The truth, unless the agent has this fault. All who have it say the same, as if they had agreed on it.
+    #[must_use]
+    pub fn distort(&self, agent: AgentId, fault: Fault, truth: Hash) -> Hash {
+        if self.has(agent, fault) { Hash::of(truth.as_bytes()) } else { truth }
     }
 
     fn lock(&self) -> Option<MutexGuard<'_, Records>> {

@@ -29,7 +29,7 @@ use super::refusal::Refusal;
 use super::shared::Shared;
 use super::view::{Now, Rules};
 use super::wire::{Bundled, Estimate, Message, Said, SaidGroup};
-use mesh30k_api::harness::PauseRow;
+use mesh30k_api::harness::{Fault, PauseRow};
 
 /// What is kept of an event that was staged here.
 #[derive(Clone, Copy)]
@@ -309,7 +309,12 @@ impl Host {
                 let frozen = self.frozen.contains(&answer.agent);
                 let vacant =
                     spec.is_attached() && shared.programs.get().and_then(|all| all.program(spec.agent)).is_none();
-                let known = SelfKnowledge { context: self.context_hash, class: spec.class, frozen, vacant };
+                let context = shared.harness.distort(spec.agent, Fault::WrongContext, self.context_hash);
+                let question = match question {
+                    Question::Digest(truth) => Question::Digest(shared.harness.distort(spec.agent, Fault::Lie, truth)),
+                    other => other,
+                };
+                let known = SelfKnowledge { context, class: spec.class, frozen, vacant };
                 if let Some(text) = question.answer(&known) {
                     said.entry(event).or_default().entry(text).or_default().push(answer.slot);
                 }
@@ -342,7 +347,7 @@ fn sleep_until(context: &Context, wall_us: i64) {
 }
 
 /// What an agent calls its context: the chain and the rules it acts by. Hosts that know of the same votes agree.
-fn context_hash(chain: &ChainContext, rules: &Rules) -> Hash {
+pub(super) fn context_hash(chain: &ChainContext, rules: &Rules) -> Hash {
     let params = [rules.params.arm_probability.to_le_bytes(), rules.params.hold_margin_us.to_le_bytes()].concat();
     Hash::derive("mesh30k agent context v1", &[&encode(chain), &encode(&rules.operators), &params])
 }

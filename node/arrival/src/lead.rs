@@ -3,6 +3,7 @@
 //! How early each agent is told is decided by [`LeadMachine`], in `node/core/src/event/lead`.
 
 mod cluster;
+mod digests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope};
 
 use self::cluster::LedCluster;
+use self::digests::Digests;
 use super::answers::AnswerBook;
 use super::bundle::{Bundles, chunks};
 use super::context::Context;
@@ -41,6 +43,7 @@ pub(super) struct Lead {
     next_estimates_us: i64,
     origins: Origins,
     answers: AnswerBook,
+    digests: Digests,
 }
 
 impl Lead {
@@ -100,13 +103,15 @@ impl Lead {
         self.send_reports(context);
     }
 
-    /// Tells the machines whom not to prepare.
+    /// Tells the machines whom not to prepare: the frozen and the quarantined.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
         for (cluster, led) in &mut self.clusters {
             let agents = context.topology.agents_of(*cluster).into_iter().map(|link| link.agent);
-            let is_frozen = |agent: &AgentId| context.freezes.is_frozen(*agent, *cluster, now.mesh);
-            let frozen: BTreeSet<AgentId> = agents.filter(is_frozen).collect();
-            led.machine_mut().set_frozen(frozen);
+            let is_out = |agent: &AgentId| {
+                context.quarantined.contains(agent) || context.freezes.is_frozen(*agent, *cluster, now.mesh)
+            };
+            let out: BTreeSet<AgentId> = agents.filter(is_out).collect();
+            led.machine_mut().set_frozen(out);
         }
     }
 
@@ -205,7 +210,10 @@ impl Lead {
         context.check_coordinator(from, cluster.sector)?;
         self.origins.check(context, now, from, scope, message)?;
         let actions = match message {
-            DownMessage::Prepare(prepare) => led.machine_mut().on_prepare(now.mesh, prepare),
+            DownMessage::Prepare(prepare) => {
+                self.digests.note(&prepare.event.event);
+                led.machine_mut().on_prepare(now.mesh, prepare)
+            }
             DownMessage::Cancel(event) => led.machine_mut().on_cancel(*event),
         };
         self.act(context, cluster, actions);
@@ -236,8 +244,10 @@ impl Lead {
                 return Err(Refusal::Answers { event: said.event, said: total, released });
             }
             // Before the machine hears of it, for it may sum up at once.
-            let is_member = |slot: AgentId| context.topology.cluster_of(slot) == Some(cluster);
-            self.answers.add(said.event, scope, &said.groups, is_member);
+            let is_member = |slot: AgentId| {
+                context.topology.cluster_of(slot) == Some(cluster) && !context.quarantined.contains(&slot)
+            };
+            self.answers.add(said.event, scope, &self.digests.sift(context, reply, said), is_member);
         }
         let actions = led.machine_mut().on_reply(arrived.mesh, reply);
         self.act(context, cluster, actions);

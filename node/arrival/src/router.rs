@@ -161,7 +161,7 @@ impl Router {
         let added = self.lead.refresh(context, &now, moved);
         self.coordinator.refresh(context, &now);
         let frozen = context.refresh_freezes();
-        if frozen || moved || added {
+        if context.refresh_quarantine() || frozen || moved || added {
             self.host.apply_freezes(context, &now);
             self.lead.apply_freezes(context, &now);
         }

@@ -1,10 +1,11 @@
 //! What the arrival thread and the rest of the node leave for each other to read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
+use mesh30k_core::conflict::{Outbox, Suspicion};
 use mesh30k_core::event::{EventId, GatherError, GatherRequest};
 use mesh30k_core::registry::{Impedance, Outcomes, reliability_ppm};
 use mesh30k_core::time::TimeUs;
@@ -34,6 +35,8 @@ pub(super) struct Shared {
     /// What was last said from outside; the thread looks at it when nudged, and by itself.
     rules: ArcSwap<Rules>,
     freezes: ArcSwap<FreezeView>,
+    pub(super) quarantined: ArcSwap<BTreeSet<AgentId>>,
+    suspicions: Mutex<Outbox>,
     stopped: AtomicBool,
     reports: Mutex<Reports>,
     upcoming: Mutex<Upcoming>,
@@ -57,6 +60,8 @@ impl Shared {
             programs: OnceLock::new(),
             rules: ArcSwap::from_pointee(rules),
             freezes: ArcSwap::default(),
+            quarantined: ArcSwap::default(),
+            suspicions: Mutex::default(),
             stopped: AtomicBool::new(false),
             reports: Mutex::default(),
             upcoming: Mutex::default(),
@@ -86,6 +91,16 @@ impl Shared {
 
     pub(super) fn set_freezes(&self, view: FreezeView) {
         self.freezes.store(Arc::new(view));
+    }
+
+    pub(super) fn suspect(&self, suspicion: Suspicion) {
+        if !lock(&self.suspicions).push(suspicion) {
+            self.metrics.count_drops("conflict-outbox", 1);
+        }
+    }
+
+    pub(super) fn take_suspicions(&self) -> Vec<Suspicion> {
+        lock(&self.suspicions).take()
     }
 
     pub(super) fn stop(&self) {

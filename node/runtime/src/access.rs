@@ -80,6 +80,12 @@ rules! {
     CONTROL_NEWS = on_lane(lanes::CONTROL, "control: news", Member, (1_200, 16), "heartbeats of a sector copied, 1 MiB");
     /// What came too late, or in a version or for a chain that is not this node's. Honest peers send such, too.
     CONTROL_VOID = on_lane(lanes::CONTROL, "control: late, other versions", Stranger, (120, ANY), "an envelope read, the known versions told");
+    /// A question with a known answer, to a host.
+    CONFLICT_PROBE = on_lane(lanes::CONFLICT, "conflict: probe", Member, (1_200, 16), "64 answers signed, for a voter of their sector");
+    /// Suspicions, to a coordinator.
+    CONFLICT_REPORT = on_lane(lanes::CONFLICT, "conflict: report", Member, (240, 4), "64 agents asked, or a module run in a tenth of the time");
+    /// Reading a conflict log; verdicts and reloads.
+    CONFLICT_LOG = on_lane(lanes::CONFLICT, "conflict: log", Member, (240, 16), "the log searched, 1000 records sent");
     /// A part of a task.
     TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (6_000, 16), "a module run, for an escrow");
     /// Can this node be dialled?

@@ -18,6 +18,8 @@ pub const VOTE: Lane = Lane::new("vote").with_max_body_bytes(1 << 10).only_from(
 pub const EVENT: Lane = Lane::EVENT.only_from(Standing::Member);
 /// Heartbeats: host to lead, lead to coordinator.
 pub const CONTROL: Lane = Lane::CONTROL;
+/// Probes with known answers, suspicions, and the conflict logs.
+pub const CONFLICT: Lane = Lane::new("conflict").with_max_body_bytes(1 << 20).only_from(Standing::Member);
 /// Task dispatch and receipts.
 pub const TASK: Lane = Lane::TASK.only_from(Standing::Member);
 /// Can this node be dialled?

@@ -60,6 +60,6 @@ pub(super) async fn panic(State(state): State<ApiState>, Segment(name): Segment<
         .ok_or_else(|| ApiError::not_found("no task of that name runs; see /v1/harness/tasks"))
 }
 
-fn disabled() -> ApiError {
+pub(super) fn disabled() -> ApiError {
     ApiError::not_found("this node obeys no test: harness.enabled is false, as it should be outside of test networks")
 }

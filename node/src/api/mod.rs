@@ -3,6 +3,7 @@
 mod agents;
 mod bearer;
 mod carbon;
+mod conflicts;
 mod councils;
 mod earnings;
 mod events;

@@ -41,6 +41,7 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
 pub(super) fn routes() -> Routes {
     Routes::new()
         .merge(attached_routes())
+        .merge(super::conflicts::routes())
         .merge(event_routes())
         .merge(health::routes())
         .merge(ledger_routes())

@@ -17,6 +17,7 @@ use super::purchases::Buyer;
 use mesh30k_grid::GridHandle;
 
 use crate::attached::{Attached, Seating, Tokens};
+use crate::conflicts::ConflictHandle;
 use crate::duties::DutyHandle;
 use crate::mesh::MeshHandle;
 use crate::reachability::{Finding, Findings};
@@ -30,6 +31,7 @@ pub struct Member {
     pub mesh: MeshHandle,
     pub arrival: ArrivalHandle,
     pub tasks: TaskHandle,
+    pub conflicts: ConflictHandle,
     pub attached: Attached,
     pub seating: Seating,
     pub tokens: Tokens,

@@ -72,6 +72,7 @@ pub(super) fn look(state: &ApiState) -> Status {
         pool: chain.pool,
         hosted_agents: node.map_or(0, |node| ledger.roster().hosted_by(node).count()),
         health: super::health::brief(state),
+        conflicts: state.member().map(|member| member.conflicts.counts()).unwrap_or_default(),
         duties: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
         replay: state.replay().to_owned(),
         not_ready: state.not_ready(),

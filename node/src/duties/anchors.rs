@@ -108,8 +108,9 @@ impl AnchorBook {
 
 impl Word {
     const fn new(sector: SectorId, seal: RegistrySeal, first_try: TimeMs) -> Self {
-        // No node keeps a conflict or an audit log yet: nothing is said of them.
-        let heads = AnchorHeads { registry_root: seal.root, conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
+        // No node keeps an audit log yet: nothing is said of it.
+        let heads =
+            AnchorHeads { registry_root: seal.root, conflicts_head: seal.conflicts_head, audit_head: Hash::ZERO };
         let anchor = Anchor { sector, period: seal.period, heads, away: BTreeSet::new() };
         Self { anchor, progress: Progress::waiting(first_try), anchored: None, said: None }
     }

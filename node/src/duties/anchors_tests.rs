@@ -11,6 +11,7 @@ use mesh30k_ledger_service::own::TRIES_MAX;
 use super::anchors::{AnchorBook, AnchorView, LATE_SPREAD_MS, SETTLE_MS, SPREAD_MS};
 
 const DAY: u64 = 20_000;
+const CONFLICTS: Hash = Hash([3; 32]);
 const SECTOR: SectorId = SectorId(3);
 const STEP_MS: u64 = 10_000;
 
@@ -49,7 +50,7 @@ impl AnchorView for Ledger {
 }
 
 fn sealed(period: u64, root: &[u8]) -> Sealed {
-    BTreeMap::from([(SECTOR, Some(RegistrySeal { period, root: Hash::of(root) }))])
+    BTreeMap::from([(SECTOR, Some(RegistrySeal { period, root: Hash::of(root), conflicts_head: CONFLICTS }))])
 }
 
 /// What a node holds of the last period, where each day's root is of its own.
@@ -90,7 +91,7 @@ fn every_voter_says_its_word_once_a_day_and_not_all_at_once() {
         let anchored = ledger.records[&(period, SECTOR)].anchored.unwrap();
         assert_eq!(
             (anchored.registry_root, anchored.conflicts_head, anchored.audit_head),
-            (root, Hash::ZERO, Hash::ZERO)
+            (root, CONFLICTS, Hash::ZERO)
         );
     }
     assert!(books.iter().all(|book| state(book) == DutyState::Done && book.disagreements() == 0));
@@ -134,7 +135,7 @@ fn who_said_it_before_a_restart_does_not_say_it_again() {
     let mut late = AnchorBook::new(NodeId(1));
     assert!(late.due(now, &holds(now), &ledger).len() <= 1, "late, but not all of the late at once");
     let heads =
-        AnchorHeads { registry_root: Hash::of(&DAY.to_le_bytes()), conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
+        AnchorHeads { registry_root: Hash::of(&DAY.to_le_bytes()), conflicts_head: CONFLICTS, audit_head: Hash::ZERO };
     ledger.say(NodeId(1), Anchor { sector: SECTOR, period: DAY, heads, away: BTreeSet::new() }, 3);
     let mut again = AnchorBook::new(NodeId(1));
     for step in 0..=LATE_SPREAD_MS / STEP_MS {

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use mesh30k_core::time::TimeUs;
 use mesh30k_core::wire::{Envelope, Hlc, MAX_BODY_BYTES, Priority, Sealer, WireError};
@@ -167,7 +168,7 @@ impl Postbox {
     }
 
     /// The host's key, which signs batches and gossip.
-    pub(super) fn key(&self) -> Arc<SecretKey> {
+    pub(crate) fn key(&self) -> Arc<SecretKey> {
         self.0.key.get()
     }
 
@@ -233,7 +234,7 @@ impl Postbox {
     }
 
     /// The bytes of a message over a link; nothing when it is larger than anybody would accept.
-    pub(super) fn seal(&self, message: &ControlMessage, priority: Priority, ttl_us: i64) -> Option<Bytes> {
+    pub(super) fn seal(&self, message: &impl BorshSerialize, priority: Priority, ttl_us: i64) -> Option<Bytes> {
         let body = encode(message);
         if body.len() > MAX_BODY_BYTES {
             self.0.metrics.count_drops("control-too-large", 1);
@@ -242,11 +243,21 @@ impl Postbox {
         self.envelope(body, priority, ttl_us).encode().ok().map(Bytes::from)
     }
 
+    /// The bytes of a question or an answer on another lane.
+    pub(crate) fn seal_exchange(&self, message: &impl BorshSerialize) -> Option<Bytes> {
+        self.seal(message, Priority::Normal, UNTIL_ANSWERED_US)
+    }
+
     /// Reads a message that came over a link.
     ///
     /// # Errors
     /// [`OpenError`].
     pub(super) fn open(&self, bytes: &[u8]) -> Result<ControlMessage, OpenError> {
+        self.open_as(bytes)
+    }
+
+    /// The same on another lane.
+    pub(crate) fn open_as<T: BorshDeserialize + BorshSerialize>(&self, bytes: &[u8]) -> Result<T, OpenError> {
         let envelope = self.checked(bytes)?;
         Ok(decode(&envelope.body, MAX_BODY_BYTES)?)
     }

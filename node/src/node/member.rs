@@ -99,7 +99,8 @@ pub(super) fn start_member(
         metrics,
         shutdown: stop.clone(),
     })?;
-    Ok((service, Member { mesh, arrival, tasks, attached, seating, tokens, duties }))
+    let conflicts = crate::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
+    Ok((service, Member { mesh, arrival, tasks, conflicts, attached, seating, tokens, duties }))
 }
 
 fn start_arrival(

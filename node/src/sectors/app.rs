@@ -22,18 +22,24 @@ pub(crate) struct SharedSeat(Arc<Inner>);
 struct Inner {
     seat: Mutex<Seat>,
     changed: Notify,
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl SharedSeat {
     pub(crate) fn new(sector: SectorId) -> Self {
         let seat = Seat { state: SectorState::new(sector), coordinator: SectorCoordinator::new(sector) };
-        Self(Arc::new(Inner { seat: Mutex::new(seat), changed: Notify::new() }))
+        Self(Arc::new(Inner { seat: Mutex::new(seat), changed: Notify::new(), turn: tokio::sync::Mutex::new(()) }))
     }
 
     /// Panics after a panic of somebody who held it: the group's state must not go on changed by halves.
     #[expect(clippy::expect_used, reason = "goes on with a panic, never begins one")]
     pub(crate) fn lock(&self) -> MutexGuard<'_, Seat> {
         self.0.seat.lock().expect("no panic while the seat was held")
+    }
+
+    /// Held from a look at the conflict log until what follows from it is committed, so that no budget is spent twice.
+    pub(crate) async fn turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.turn.lock().await
     }
 
     /// Wakes the voter's loop.

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use mesh30k_core::conflict::ConflictCounts;
 use mesh30k_core::health::SectorHealth;
 use mesh30k_core::lead::{Fencing, Lease, LeaseError, LeaseTable, SectorNews, Tenure};
 use mesh30k_core::registry::{AGENT_OFFLINE_AFTER_US, GoneHost, RegistryView, SectorSummary, SectorView};
 use mesh30k_core::time::TimeUs;
-use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
 use mesh30k_runtime::roster::Roster;
 use tokio::sync::watch;
 
@@ -135,6 +136,20 @@ impl SectorHandle {
         if is_known { self.view(sector).gone(now) } else { Vec::new() }
     }
 
+    /// Who is in quarantine in the sectors that this node keeps up to date.
+    #[must_use]
+    pub fn quarantined(&self) -> BTreeSet<AgentId> {
+        let copies = lock(&self.0.copies);
+        let kept = copies.kept.iter().filter_map(|sector| copies.replicas.get(sector));
+        kept.flat_map(|replica| &replica.registry().quarantine().agents).copied().collect()
+    }
+
+    /// Of all sectors together, by their newest summaries.
+    #[must_use]
+    pub fn conflict_counts(&self) -> ConflictCounts {
+        lock(&self.0.leaders).conflict_counts()
+    }
+
     /// Position up to which a sector is known here.
     #[must_use]
     pub fn version(&self, sector: SectorId) -> Fencing {
@@ -235,7 +250,8 @@ impl SectorHandle {
         replica.refreshed()?;
         let batches = replica.registry().since(after).iter().map(|batch| (**batch).clone()).collect();
         let leases = replica.leases().iter().filter(|lease| lease.fencing > after).copied().collect();
-        Some(SectorNews { sector, from: after, to: replica.version().max(after), batches, leases })
+        let quarantine = replica.registry().quarantine().after(after);
+        Some(SectorNews { sector, from: after, to: replica.version().max(after), batches, leases, quarantine })
     }
 
     pub(crate) fn seat(&self, sector: SectorId) -> Option<SharedSeat> {

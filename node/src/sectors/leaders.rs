@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_core::conflict::ConflictCounts;
 use mesh30k_core::registry::SectorSummary;
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::SectorId;
@@ -68,6 +69,11 @@ impl Leaders {
         is_newer
     }
 
+    pub(super) fn conflict_counts(&self) -> ConflictCounts {
+        let summaries = self.sectors.values().filter_map(|leading| leading.summary.as_ref());
+        summaries.fold(ConflictCounts::default(), |sum, summary| sum.plus(summary.conflicts))
+    }
+
     /// What is known of a sector.
     #[must_use]
     pub(super) fn get(&self, sector: SectorId) -> Option<&Leading> {
@@ -108,6 +114,7 @@ mod tests {
             sector: SECTOR,
             version: Fencing::new(1, index),
             at: Hlc::default(),
+            conflicts: ConflictCounts::default(),
             ..SectorSummary::default()
         };
         assert!(leaders.on_summary(leads(1, 7), summary(5), TimeUs(1)));

@@ -16,6 +16,7 @@ mod service;
 mod voter;
 mod wire;
 
+pub(crate) use app::SharedSeat;
 pub use handle::{SectorHandle, SectorLeases};
 pub use leaders::Leading;
 pub use members::{ClusterHosts, away, home_cluster, home_hosts, registrations, voters};

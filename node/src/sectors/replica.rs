@@ -119,6 +119,9 @@ impl Replica {
         }
         taken.is_new = news.to > before;
         self.registry.follow(news.sector, (news.from, news.to), batches)?;
+        if let Some(quarantine) = news.quarantine {
+            self.registry.set_quarantine(quarantine);
+        }
         for lease in news.leases {
             // A lease that is known or replaced already says nothing new.
             taken.is_new |= self.leases.follow(lease).unwrap_or(false);
@@ -146,7 +149,7 @@ mod tests {
         let signed = batch.sign(&context(), signer);
         let batches = vec![CommittedBatch { position: Fencing::new(1, to), signed }];
         let from = if from == 0 { Fencing::NONE } else { Fencing::new(1, from) };
-        SectorNews { sector: SectorId(0), from, to: Fencing::new(1, to), batches, leases: vec![] }
+        SectorNews { sector: SectorId(0), from, to: Fencing::new(1, to), batches, leases: vec![], quarantine: None }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The requester's side: places a part, sends it to the agent's host, checks what comes back.
 
+mod repeats;
 mod skill;
 
 use std::collections::BTreeSet;
@@ -22,6 +23,7 @@ use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::supervise;
 
+pub(super) use self::repeats::Repeats;
 use super::assignments::{Assignee, Assignments};
 use super::book::{DonePart, ReceiptBook};
 use super::handle::{Dispatch, Dispatched};
@@ -110,6 +112,7 @@ pub(super) struct Dispatcher {
     pub(super) assignments: Mutex<Assignments>,
     pub(super) placing: tokio::sync::Mutex<()>,
     pub(super) done: Mutex<ReceiptBook>,
+    pub(super) repeats: Repeats,
 }
 
 impl Dispatcher {
@@ -162,8 +165,12 @@ impl Dispatcher {
             tries += 1;
             let last = match self.ask(&request, assignee).await {
                 Ok(part) => match self.check_part(&request, escrow, &work, assignee, &part) {
-                    Ok(()) => return Ok(part),
-                    Err(field) => Attempt::Receipt { agent: assignee.agent, field },
+                    Ok(()) if self.stands_comparison(&request, &part.receipt).await => return Ok(part),
+                    Ok(()) => Attempt::Receipt { agent: assignee.agent, field: "output" },
+                    Err(field) => {
+                        self.suspect_output(&request, &part);
+                        Attempt::Receipt { agent: assignee.agent, field }
+                    }
                 },
                 Err(Attempt::Refused(refusal)) if !refusal.is_local() => return Err(DispatchError::Refused(refusal)),
                 Err(attempt) => attempt,
@@ -174,6 +181,10 @@ impl Dispatcher {
             }
             if matches!(last, Attempt::Refused(TaskRefusal::InProgress)) {
                 tokio::time::sleep(IN_PROGRESS_PAUSE).await;
+            } else if matches!(last, Attempt::Receipt { field: "output", .. }) {
+                // A host does a part once, and would give the same for each of its agents.
+                let roster = self.host.ledger.roster();
+                roster.hosted_by(assignee.host).for_each(|agent| self.assignments().fail(order.escrow, agent.id));
             } else {
                 self.assignments().fail(order.escrow, assignee.agent);
             }

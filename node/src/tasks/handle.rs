@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use mesh30k_arrival::ArrivalHandle;
 use mesh30k_config::TaskSettings;
 use mesh30k_core::attached::Usage;
+use mesh30k_core::conflict::Work;
 use mesh30k_execution::{Runner, WasmiEngine};
 use mesh30k_grid::GridHandle;
 use mesh30k_keys::host_keys::KeyInForce;
@@ -13,7 +14,7 @@ use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::features::escrow::{Escrow, TaskReceipt};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, EscrowId};
+use mesh30k_ledger::types::{AgentId, EscrowId, Hash};
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_p2p::{AcceptError, Control, Inbound, Inbox};
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
@@ -26,7 +27,7 @@ use super::agent_keys::AgentKeys;
 use super::allowance::Allowance;
 use super::assignments::Assignments;
 use super::book::{DonePart, ReceiptBook};
-use super::dispatch::{DispatchError, Dispatcher};
+use super::dispatch::{DispatchError, Dispatcher, Repeats};
 use super::host::{Endings, Host};
 use super::meter::EnergyMeter;
 use super::refusal::TaskRefusal;
@@ -134,6 +135,7 @@ pub fn start(parts: TaskParts) -> Result<TaskHandle, AcceptError> {
         host,
         control: parts.control,
         assignments: Mutex::new(Assignments::default()),
+        repeats: Repeats::default(),
         placing: tokio::sync::Mutex::new(()),
         done: Mutex::new(ReceiptBook::default()),
     };
@@ -148,6 +150,11 @@ impl TaskHandle {
     /// [`DispatchError`].
     pub async fn dispatch(&self, order: Dispatch) -> Result<Dispatched, DispatchError> {
         self.dispatcher.dispatch(order).await
+    }
+
+    /// Hash of what a task gives here, unpaid; none if this node runs no tasks, or this one does not come to its end.
+    pub(crate) async fn run_again(&self, work: Work) -> Option<Hash> {
+        self.dispatcher.host.run_again(work).await
     }
 
     /// An escrow at the last final block, and the parts for which this node holds a receipt.

@@ -1,5 +1,6 @@
 //! The host's side: looks, runs, measures, signs.
 
+mod conflicts;
 mod skill;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -124,7 +125,7 @@ impl Host {
             // What a module brings about is not held against the agent: anybody could ruin its name.
             (Err(_), _) => {}
         }
-        let part = part?;
+        let part = part.inspect_err(|refusal| self.admit_failure(&request, refusal))?;
         self.book().insert(work, part.clone());
         Ok(part)
     }
@@ -136,6 +137,9 @@ impl Host {
 
     async fn admitted(&self, request: &TaskRequest) -> Result<Admitted, TaskRefusal> {
         let node = self.mesh.me();
+        if self.mesh.sectors().quarantined().contains(&request.agent) {
+            return Err(TaskRefusal::Quarantined(request.agent));
+        }
         let module_hash = request.module.hash().ok_or_else(|| unknown_module(request))?;
         let mut finals = self.ledger.finals();
         let admission = tokio::time::timeout(ESCROW_WAIT, async {
@@ -193,7 +197,7 @@ impl Host {
         }
         let effort = Effort { fuel, wall_us, peak_memory_bytes, energy };
         let receipt = self.receipt(request, admitted, Hash(execution.output_hash), effort)?;
-        Ok(DonePart { receipt, output: execution.output, usage: None })
+        self.with_planted_fault(DonePart { receipt, output: execution.output, usage: None })
     }
 
     fn receipt(

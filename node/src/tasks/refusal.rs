@@ -81,6 +81,8 @@ pub enum TaskRefusal {
     /// An attached agent began and did not finish.
     #[error("agent {agent} failed: {reason}")]
     AgentFailed { agent: AgentId, reason: String, retry: bool },
+    #[error("agent {0} is in quarantine; see `mesh30k conflict list --agent {0}`")]
+    Quarantined(AgentId),
 }
 
 impl TaskRefusal {
@@ -97,6 +99,7 @@ impl TaskRefusal {
             | Self::NotHosted { .. }
             | Self::NoKey(_)
             | Self::Frozen { .. }
+            | Self::Quarantined(_)
             | Self::InProgress
             | Self::Busy(_)
             | Self::Stopped(_)

@@ -50,7 +50,8 @@ impl RollCall {
         // Who is called by name is not passed over in silence: that council is refused.
         let (health, is_named) = (context.view.health(), !request.agents.is_empty());
         let matching = matching.filter(|agent| only_own || is_named || health.isolation(agent.cluster).is_none());
-        let called = sample(matching.map(|agent| agent.id), CALLED_MAX, seed);
+        let free = matching.map(|agent| agent.id).filter(|agent| !context.quarantined.contains(agent));
+        let called = sample(free, CALLED_MAX, seed);
         let mut awaited: BTreeMap<NodeId, Vec<AgentId>> = BTreeMap::new();
         for agent in called.iter().filter_map(|agent| topology.roster().agents.get(agent)) {
             if agent.node == context.me || !context.view.is_gone(agent.cluster.sector, agent.node, now) {

@@ -56,7 +56,7 @@ impl Host {
     }
 
     fn candidate(&self, context: &Context, hosted: &HostedAgent) -> Option<Candidate> {
-        if !hosted.is_attached() || self.frozen.contains(&hosted.agent) {
+        if !hosted.is_attached() || self.frozen.contains(&hosted.agent) || context.quarantined.contains(&hosted.agent) {
             return None;
         }
         let program = context.shared.programs.get()?.program(hosted.agent)?;
@@ -134,6 +134,9 @@ impl Host {
     ) -> Result<bool, Absence> {
         if self.frozen.contains(&agent) {
             return Err(Absence::Frozen);
+        }
+        if context.quarantined.contains(&agent) {
+            return Err(Absence::Quarantined);
         }
         let programs = context.shared.programs.get().ok_or(Absence::NoProgram)?;
         let name = programs.program(agent).ok_or(Absence::NoProgram)?.name;

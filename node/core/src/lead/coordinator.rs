@@ -195,7 +195,7 @@ impl SectorCoordinator {
         let conflicts = state.conflicts().counts();
         if conflicts != self.told_conflicts {
             // An operator may have to act.
-            self.next_summary = self.next_summary.min(now.plus_us(SUMMARY_SHARE_US));
+            self.hurry_summary();
         }
         if self.next_summary <= now {
             self.last_summary = now;

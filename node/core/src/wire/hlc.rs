@@ -4,6 +4,7 @@
 
 use crate::time::MeshTimeUs;
 use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// How far ahead of the local clock a remote timestamp may be before it is refused: 10 s, in microseconds.
@@ -26,6 +27,7 @@ pub const MAX_AHEAD_US: i64 = 10_000_000;
     Deserialize,
     BorshSerialize,
     BorshDeserialize,
+    JsonSchema,
 )]
 pub struct Hlc {
     /// The greatest mesh time seen when the stamp was made.

@@ -108,6 +108,7 @@ pub struct Metrics {
     drops: IntCounterVec,
     refusals: IntCounterVec,
     faults: IntGaugeVec,
+    unresolved: IntGaugeVec,
     sync_chunks: IntCounterVec,
     tasks: IntCounterVec,
     leads: IntGaugeVec,
@@ -179,6 +180,7 @@ impl Metrics {
                 "What the leads, parents and agents that run here now have refused or noticed.",
                 "kind",
             )?,
+            unresolved: gauges(r, "mesh30k_conflict_unresolved", "Open conflicts, and agents in quarantine.", "state")?,
             sync_chunks: counters(r, "mesh30k_sync_chunks_total", "Chunks asked for, by what came of it.", "outcome")?,
             tasks: counters(r, "mesh30k_task_runs_total", "Tasks by how they ended.", "outcome")?,
             leads: gauges(r, "mesh30k_lead_roles", "Groups and clusters this node leads.", "role")?,
@@ -233,6 +235,13 @@ impl Metrics {
         if outcome != TaskOutcome::Refused {
             self.task_s.observe(wall_us as f64 / 1e6);
             self.task_energy_j.inc_by(energy_mj as f64 / 1e3);
+        }
+    }
+
+    /// Sets how many conflicts of the mesh wait for a person, how many of them are urgent, and how many agents are in quarantine.
+    pub fn set_conflicts(&self, open: u32, urgent: u32, quarantined: u32) {
+        for (state, number) in [("open", open), ("urgent", urgent), ("quarantined", quarantined)] {
+            self.unresolved.with_label_values(&[state]).set(number.into());
         }
     }
 

@@ -117,6 +117,7 @@ impl Host {
                 Ok(part) => host.book().insert(work, part),
                 Err(refusal) => {
                     host.metrics.count_task(TaskOutcome::Failed, 0, 0);
+                    host.admit_failure(&request, &refusal);
                     host.endings.keep(work, agent, refusal);
                 }
             }

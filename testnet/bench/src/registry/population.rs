@@ -165,7 +165,7 @@ impl Population {
 
 fn news(sector: u64, from: Fencing, batches: Vec<CommittedBatch>) -> SectorNews {
     let to = batches.last().map_or(from, |batch| batch.position);
-    SectorNews { sector: SectorId(sector as u32), from, to, batches, leases: Vec::new() }
+    SectorNews { sector: SectorId(sector as u32), from, to, batches, leases: Vec::new(), quarantine: None }
 }
 
 /// The agent at a place of a sector; numbers begin at 1.

@@ -14,6 +14,8 @@ use mesh30k_api::harness::{Fault, Plant};
 use mesh30k_api::mesh::AgentRow;
 use mesh30k_core::conflict::Observation;
 use mesh30k_core::event::{EventKind, Strategy};
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash};
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::cli::Shell;
@@ -80,7 +82,8 @@ fn false_outputs_are_not_handed_on(mesh: &TestMesh, shell: &Shell, honest: Agent
         let opened: Value = serde_json::from_str(&shell.does("--json task open hello --text you --key alice")).unwrap();
         let escrow = opened["escrow"].as_str().unwrap();
         shell.does(&format!("task work {escrow} hello --text you --agent {agent} --key alice"));
-        mesh.api(1).task_receipts(&escrow.parse().unwrap()).unwrap().remove(0)
+        let row = mesh.api(1).task_receipts(&escrow.parse().unwrap()).unwrap().remove(0);
+        decode::<TaskReceipt>(&hex::decode(row.receipt_hex).unwrap(), 1 << 10).unwrap().report
     };
     let truth = work(honest).output;
     for (number, agent, fault) in [(3, cheat, Fault::Lie), (2, forger, Fault::Forge)] {

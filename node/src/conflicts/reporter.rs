@@ -1,0 +1,67 @@
+//! A lead probes its agents, and every node brings what it suspects before the coordinators.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt as _, stream};
+use mesh30k_core::conflict::{Observation, Suspicion};
+use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, SectorId};
+
+use super::handle::{ASKED_AT_ONCE, ConflictHandle, fresh_input};
+use super::wire::{Answer, BATCH_MAX, Request, SectorRequest};
+use crate::sectors::registrations;
+
+impl ConflictHandle {
+    /// Puts a question with a known answer to the free agents of all clusters led here, in one message a host. Silence is no conflict.
+    pub(super) async fn probe(&self) {
+        let (led, roster, held) = (self.mesh.led(), self.mesh.roster(), self.mesh.sectors().quarantined());
+        let sectors: BTreeSet<SectorId> = led.keys().map(|cluster| cluster.sector).collect();
+        let mut hosts: BTreeMap<NodeId, BTreeMap<AgentId, ClusterId>> = BTreeMap::new();
+        for it in sectors.into_iter().flat_map(|sector| registrations(&roster, sector)) {
+            if led.contains_key(&it.cluster) && !held.contains(&it.agent) {
+                hosts.entry(it.host).or_default().insert(it.agent, it.cluster);
+            }
+        }
+        hosts.retain(|host, _| self.mesh.post().reaches(*host));
+        stream::iter(hosts).for_each_concurrent(ASKED_AT_ONCE, |(host, agents)| self.probe_host(host, agents)).await;
+    }
+
+    async fn probe_host(&self, host: NodeId, agents: BTreeMap<AgentId, ClusterId>) {
+        let (input, cause) = (fresh_input(), self.mesh.post().stamp());
+        let probe = Request::Probe { input, clusters: agents.values().copied().collect() };
+        let Ok(Answer::Probed { effect, digests }) = self.ask(host, probe).await else { return };
+        let expected = Hash::of(input.as_bytes());
+        for (found, said_by) in digests.into_iter().filter(|(found, _)| *found != expected) {
+            for agent in said_by.into_iter().filter(|agent| agents.contains_key(agent)) {
+                self.arrival.suspect(Suspicion::new(agent, Observation::Probe { expected, found }));
+            }
+        }
+        // The clock is the host's: one agent stands for all.
+        if let Some(agent) = agents.keys().next().filter(|_| effect <= cause && self.mesh.clock().is_synced()) {
+            self.arrival.suspect(Suspicion::new(*agent, Observation::Paradox { cause, effect }));
+        }
+    }
+
+    /// Sends what waits. What no coordinator has acknowledged waits on.
+    pub(super) async fn report(&self) {
+        let mut sectors: BTreeMap<SectorId, Vec<Suspicion>> = BTreeMap::new();
+        for suspicion in self.arrival.take_suspicions() {
+            match self.sector_of(suspicion.agent) {
+                Ok(sector) => sectors.entry(sector).or_default().push(suspicion),
+                Err(_) => self.count_drop("conflict-unfounded"),
+            }
+        }
+        stream::iter(sectors).for_each_concurrent(ASKED_AT_ONCE, |(sector, all)| self.report_to(sector, all)).await;
+    }
+
+    async fn report_to(&self, sector: SectorId, suspicions: Vec<Suspicion>) {
+        // A task fills a message by itself, and may have to wait for its turn.
+        let (light, heavy): (Vec<_>, Vec<_>) = suspicions.into_iter().partition(|suspicion| suspicion.work.is_none());
+        let mut is_heard = true;
+        for batch in light.chunks(BATCH_MAX).chain(heavy.chunks(1)) {
+            is_heard = is_heard && self.ask_sector(sector, SectorRequest::Report(batch.to_vec())).await.is_ok();
+            if !is_heard {
+                batch.iter().for_each(|suspicion| self.arrival.suspect(suspicion.clone()));
+            }
+        }
+    }
+}
