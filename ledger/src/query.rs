@@ -319,6 +319,14 @@ pub fn proposals(state: State<'_>, limit: usize) -> Answer<Vec<Proposal>> {
     list(state, Proposal::PREFIX, &[], limit)
 }
 
+/// Up to `limit` votes on a proposal, in order of account.
+///
+/// # Errors
+/// State that cannot be read.
+pub fn votes(state: State<'_>, id: ProposalId, limit: usize) -> Answer<Vec<(AccountId, VoteRecord)>> {
+    owned(state, &keyspace::key(VoteRecord::PREFIX, &[&id.0.to_be_bytes()]), &[], limit)
+}
+
 /// Everything that emergencies took and have not given back.
 ///
 /// # Errors

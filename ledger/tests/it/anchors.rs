@@ -19,8 +19,7 @@ fn world() -> World {
 }
 
 fn word(world: &World, registry: &[u8]) -> Anchor {
-    let heads =
-        AnchorHeads { registry_root: Hash::of(registry), conflicts_head: Hash::ZERO, audit_head: Hash::of(b"audit") };
+    let heads = AnchorHeads { registry_root: Hash::of(registry), conflicts_head: Hash::ZERO };
     Anchor { sector: SectorId(0), period: world.now().0 / PERIOD_MS, heads, away: BTreeSet::new() }
 }
 

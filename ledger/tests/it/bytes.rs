@@ -205,11 +205,7 @@ fn key_operations() -> Vec<(&'static str, Operation)> {
             Operation::Anchor(Anchor {
                 sector: SectorId(28),
                 period: 29,
-                heads: AnchorHeads {
-                    registry_root: Hash::of(b"r"),
-                    conflicts_head: Hash::of(b"c"),
-                    audit_head: Hash::of(b"a"),
-                },
+                heads: AnchorHeads { registry_root: Hash::of(b"r"), conflicts_head: Hash::of(b"c") },
                 away: [NodeId(3), NodeId(9)].into(),
             }),
         ),

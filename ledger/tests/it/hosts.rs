@@ -46,7 +46,7 @@ pub fn day(world: &mut World, away: &[u64]) -> u64 {
 }
 
 fn say(world: &mut World, away: &[u64]) -> u64 {
-    let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
+    let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
     let period = world.now().0 / PERIOD_MS - 1;
     let mut gone = 0;
     for voter in sector(world).voters {
@@ -109,7 +109,7 @@ fn who_is_away_takes_no_place_and_has_it_again_when_it_is_back() {
 fn one_voter_alone_sends_nobody_away() {
     let mut world = world();
     world.run(2 * PERIOD_MS, vec![]);
-    let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
+    let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
     let period = world.now().0 / PERIOD_MS - 1;
     let voters = sector(&world).voters;
     let mut liars = voters.iter().map(|voter| key(voter.0 as u8));

@@ -108,9 +108,7 @@ impl AnchorBook {
 
 impl Word {
     const fn new(sector: SectorId, seal: RegistrySeal, first_try: TimeMs) -> Self {
-        // No node keeps an audit log yet: nothing is said of it.
-        let heads =
-            AnchorHeads { registry_root: seal.root, conflicts_head: seal.conflicts_head, audit_head: Hash::ZERO };
+        let heads = AnchorHeads { registry_root: seal.root, conflicts_head: seal.conflicts_head };
         let anchor = Anchor { sector, period: seal.period, heads, away: BTreeSet::new() };
         Self { anchor, progress: Progress::waiting(first_try), anchored: None, said: None }
     }

@@ -89,10 +89,7 @@ fn every_voter_says_its_word_once_a_day_and_not_all_at_once() {
         assert!(after[4] - after[0] >= SPREAD_MS / 8, "not all at once: {after:?}");
         let root = Hash::of(&period.to_le_bytes());
         let anchored = ledger.records[&(period, SECTOR)].anchored.unwrap();
-        assert_eq!(
-            (anchored.registry_root, anchored.conflicts_head, anchored.audit_head),
-            (root, CONFLICTS, Hash::ZERO)
-        );
+        assert_eq!((anchored.registry_root, anchored.conflicts_head), (root, CONFLICTS));
     }
     assert!(books.iter().all(|book| state(book) == DutyState::Done && book.disagreements() == 0));
     assert!(books.iter().all(|book| book.rows()[0].last_done.is_some()));
@@ -134,8 +131,7 @@ fn who_said_it_before_a_restart_does_not_say_it_again() {
     let mut ledger = Ledger::default();
     let mut late = AnchorBook::new(NodeId(1));
     assert!(late.due(now, &holds(now), &ledger).len() <= 1, "late, but not all of the late at once");
-    let heads =
-        AnchorHeads { registry_root: Hash::of(&DAY.to_le_bytes()), conflicts_head: CONFLICTS, audit_head: Hash::ZERO };
+    let heads = AnchorHeads { registry_root: Hash::of(&DAY.to_le_bytes()), conflicts_head: CONFLICTS };
     ledger.say(NodeId(1), Anchor { sector: SECTOR, period: DAY, heads, away: BTreeSet::new() }, 3);
     let mut again = AnchorBook::new(NodeId(1));
     for step in 0..=LATE_SPREAD_MS / STEP_MS {
@@ -155,7 +151,7 @@ fn what_is_not_sealed_is_not_said_and_what_the_others_anchored_otherwise_is_show
     assert_eq!(state(&book), DutyState::Resting);
     // Nor is a seal of another day.
     assert!(book.due(late, &sealed(DAY - 1, b"old"), &ledger).is_empty());
-    let heads = AnchorHeads { registry_root: Hash::of(b"other"), conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
+    let heads = AnchorHeads { registry_root: Hash::of(b"other"), conflicts_head: Hash::ZERO };
     for node in [2, 3].map(NodeId) {
         ledger.say(node, Anchor { sector: SECTOR, period: DAY, heads, away: BTreeSet::new() }, 3);
     }

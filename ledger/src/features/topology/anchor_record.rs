@@ -16,8 +16,6 @@ pub struct AnchorHeads {
     pub registry_root: Hash,
     /// Head of its conflict log.
     pub conflicts_head: Hash,
-    /// Head of its audit log.
-    pub audit_head: Hash,
 }
 
 /// The words of a sector's voters on one period.

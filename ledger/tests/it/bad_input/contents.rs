@@ -53,7 +53,7 @@ fn contents() {
 #[test]
 fn anchors() {
     check(|scene| {
-        let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
+        let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
         let today = scene.world.now().0 / PERIOD_MS;
         let said = |sector, period, away: std::ops::Range<u64>| {
             let away = away.map(NodeId).collect();

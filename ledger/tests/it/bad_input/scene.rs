@@ -317,7 +317,7 @@ fn market(scene: &Scene) -> Vec<(SecretKey, Operation)> {
     let parents = vec![ContentParent { content: Hash::of(b"paper"), royalty_ppm: 100_000 }];
     let fresh = content(b"fresh", owners, parents, 60);
     let paper = Hash::of(b"paper");
-    let heads = AnchorHeads { registry_root: paper, conflicts_head: Hash::ZERO, audit_head: paper };
+    let heads = AnchorHeads { registry_root: paper, conflicts_head: Hash::ZERO };
     let period = world.now().0 / PERIOD_MS;
     vec![
         (key(1), Operation::Anchor(Anchor { sector: SectorId(0), period, heads, away: [NodeId(2)].into() })),

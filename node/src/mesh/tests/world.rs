@@ -190,7 +190,7 @@ impl World {
 
     /// These nodes tell the ledger that another one was away yesterday; everybody hears of it.
     pub(super) fn say_away(&self, voters: &[u64], away: NodeId, nodes: &[TestNode]) {
-        let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO, audit_head: Hash::ZERO };
+        let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
         // All speak on one day, though midnight may pass meanwhile.
         let today = period_of(TimeMs(wall_ms()));
         let (period, at_ms) = (today - 1, wall_ms().min((today + 1) * PERIOD_MS - 1_000));

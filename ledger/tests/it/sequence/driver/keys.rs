@@ -39,7 +39,7 @@ impl Client {
 
     pub fn anchor(&self, rng: &mut ChaCha8Rng) -> Draft {
         let root = Hash::of(&[rng.random_range(0..2)]);
-        let heads = AnchorHeads { registry_root: root, conflicts_head: root, audit_head: root };
+        let heads = AnchorHeads { registry_root: root, conflicts_head: root };
         let period = self.now.0 / PERIOD_MS - rng.random_range(0..3);
         // Seldom is anybody away, and nobody for a month: who leaves takes quota along.
         let away = (1..=4).map(NodeId).filter(|_| rng.random_ratio(1, 5)).collect();
