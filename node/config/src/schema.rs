@@ -110,13 +110,6 @@ pub(super) const KEYS: &[Key] = &[
         "Country of this machine (ISO 3166 alpha-2), for the carbon intensity of its power.",
     ),
     key(
-        "node.renewable_ppm",
-        Kind::Integer(0, 1_000_000),
-        "0",
-        "millionths",
-        "Share of on-site or contracted renewable power (not the grid's own share).",
-    ),
-    key(
         "node.disk_read_only_mib",
         Kind::Integer(1, 1_048_576),
         "256",

@@ -68,8 +68,6 @@ pub struct NodeSettings {
     pub data_dir: PathBuf,
     /// Country, ISO 3166 alpha-2.
     pub region: String,
-    /// Own renewable share, millionths.
-    pub renewable_ppm: u32,
     /// Free room below which nothing new is written, MiB.
     pub disk_read_only_mib: u64,
     /// Free room from which on it is again, MiB.

@@ -69,7 +69,7 @@ fn each_wrong_value_names_field_value_and_limit() {
         ("[agents]\nclasses = \"A=1,G=2\"", "\"G=2\" is not CLASS=SHARE"),
         ("[agents]\nclasses = \"A=0\"", "at least one class"),
         ("[node]\nregion = \"de\"", "two capital letters"),
-        ("[node]\nrenewable_ppm = 1000001", "0 to 1000000 (millionths)"),
+        ("[node]\ndisk_resume_mib = 1048577", "2 to 1048576 (MiB)"),
         ("[node]\ndisk_read_only_mib = 0", "node.disk_read_only_mib = 0 is out of range: 1 to 1048576 (MiB)"),
         ("[node]\ndisk_resume_mib = 256", "node.disk_resume_mib = \"256\" is refused: a node that stops writing below"),
         ("[node]\ndisk_read_only_mib = 400", "node.disk_read_only_mib = \"400\" is refused: a node that stops writing"),

@@ -33,7 +33,6 @@ pub(crate) fn report(agent: u64, z_us: u64) -> AgentReport {
         impedance: Impedance { one_way_p50_us: z_us, one_way_p95_us: z_us, ..Impedance::default() },
         reliability_ppm: 900_000,
         drift_ppm: 0,
-        calibration_ppm: 950_000,
         state: AgentState::Active,
         context: Hash([0; 32]),
         energy: EnergySource::Grid,

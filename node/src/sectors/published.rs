@@ -77,7 +77,6 @@ mod tests {
             impedance: Impedance { one_way_p50_us: sequence, one_way_p95_us: sequence, ..Impedance::default() },
             reliability_ppm: sequence as u32,
             drift_ppm: sequence as u32,
-            calibration_ppm: sequence as u32,
             state: AgentState::Active,
             context: Hash([0; 32]),
             energy: EnergySource::Grid,
@@ -103,7 +102,6 @@ mod tests {
                     record.version,
                     u64::from(record.reliability_ppm),
                     u64::from(record.drift_ppm),
-                    u64::from(record.calibration_ppm),
                 ];
                 assert!(said.iter().all(|value| *value == sequence), "a torn record: {said:?} in view {sequence}");
             }

@@ -13,6 +13,7 @@ mod modules;
 mod names;
 mod parameters;
 mod prefixes;
+mod settings;
 mod size;
 mod tree;
 
@@ -84,6 +85,11 @@ fn records_have_keys_of_their_own() {
 #[test]
 fn votes_count_for_something() {
     hold(parameters::unread);
+}
+
+#[test]
+fn settings_count_for_something() {
+    hold(settings::unread);
 }
 
 #[test]

@@ -30,8 +30,6 @@ pub struct AgentReport {
     pub reliability_ppm: u32,
     /// 95th percentile of the relative change of `Z`, in ppm; may exceed a million.
     pub drift_ppm: u32,
-    /// Share of predictions that held, in ppm.
-    pub calibration_ppm: u32,
     /// Active, offline, quarantined or frozen as the host sees it.
     pub state: AgentState,
     /// Hash of the agent's context.
@@ -53,7 +51,6 @@ impl AgentReport {
             impedance: Impedance::default(),
             reliability_ppm: reliability_ppm(0, 0),
             drift_ppm: 0,
-            calibration_ppm: 0,
             state: AgentState::Active,
             context: Hash::ZERO,
             energy: EnergySource::Grid,
@@ -147,7 +144,6 @@ impl AgentReport {
             ("processing_p95_us", i.processing_p95_us, MAX_DELAY_US),
             ("processing_p50_us", i.processing_p50_us, i.processing_p95_us),
             ("reliability_ppm", self.reliability_ppm as u64, PPM as u64),
-            ("calibration_ppm", self.calibration_ppm as u64, PPM as u64),
         ];
         let mut rest = bounds.as_slice();
         while let Some(((field, value, limit), others)) = rest.split_first() {

@@ -12,8 +12,6 @@ pub const MACHINE_HALF_US: u64 = 500_000;
 pub const HUMAN_HALF_US: u64 = 600_000_000;
 /// A machine with a score above this (2 s) is degraded for machine work.
 pub const DEGRADED_ABOVE_SCORE: u16 = 800;
-/// Drift above this share, in ppm, makes an agent unstable.
-pub const UNSTABLE_ABOVE_PPM: u32 = 500_000;
 
 /// Measured delays of an agent and the work before it.
 #[derive(

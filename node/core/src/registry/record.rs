@@ -1,6 +1,6 @@
 //! One agent in the registry.
 
-use super::{Capabilities, DEGRADED_ABOVE_SCORE, Impedance, UNSTABLE_ABOVE_PPM, score};
+use super::{Capabilities, DEGRADED_ABOVE_SCORE, Impedance, score};
 use crate::attached::AgentName;
 use crate::heartbeat::AgentReport;
 use crate::wire::Hlc;
@@ -92,8 +92,6 @@ pub struct Record {
     pub reliability_ppm: u32,
     /// 95th percentile of the relative change of `Z` from report to report, in ppm.
     pub drift_ppm: u32,
-    /// Share of its predictions that held, in ppm.
-    pub calibration_ppm: u32,
     /// State by its last report and score; that its host fell silent is known to the view it is in.
     pub state: AgentState,
     pub context: Hash,
@@ -133,7 +131,6 @@ impl Record {
             score,
             reliability_ppm: report.reliability_ppm,
             drift_ppm: report.drift_ppm,
-            calibration_ppm: report.calibration_ppm,
             state,
             context: report.context,
             last_heartbeat,
@@ -143,11 +140,5 @@ impl Record {
             name: report.name,
             version,
         }
-    }
-
-    /// Whether its impedance changes too much from report to report to be relied on.
-    #[must_use]
-    pub const fn is_unstable(&self) -> bool {
-        self.drift_ppm > UNSTABLE_ABOVE_PPM
     }
 }

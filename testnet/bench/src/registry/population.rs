@@ -153,7 +153,6 @@ impl Population {
             },
             reliability_ppm: 800_000 + numbers.below(200_000) as u32,
             drift_ppm: numbers.below(500_000) as u32,
-            calibration_ppm: 950_000,
             state: AgentState::Active,
             context: Hash([0; 32]),
             energy: if numbers.below(4) == 0 { EnergySource::Wind } else { EnergySource::Grid },

@@ -228,7 +228,6 @@ fn queue_change(client: &mut Client, record: &Record) {
         ("score", record.score.to_string()),
         ("reliability_ppm", record.reliability_ppm.to_string()),
         ("drift_ppm", record.drift_ppm.to_string()),
-        ("calibration_ppm", record.calibration_ppm.to_string()),
         ("state", "active".to_owned()),
         ("context", record.context.to_string()),
         ("last_heartbeat", record.last_heartbeat.wall.0.to_string()),

@@ -1,0 +1,37 @@
+//! What can be set must count for something.
+
+use crate::mask::mask;
+use crate::tree::Tree;
+
+const TABLE: &str = "node/config/src/schema.rs";
+
+/// Settings of a node that no code reads. This knows no types: a field counts as read from its section's name or from `settings`,
+/// and from `self` in a file that defines settings.
+pub(crate) fn unread(tree: &Tree) -> Vec<String> {
+    let is_source = |path: &str| (path.starts_with("node/") || path.starts_with("cli/")) && !path.contains("tests");
+    let sources: Vec<String> =
+        tree.ending(".rs").filter(|(path, _)| is_source(path)).map(|(_, text)| mask(text)).collect();
+    let is_read = |section: &str, field: &str| {
+        sources.iter().any(|text| {
+            let owners = [section, "settings"].into_iter().chain(text.contains("Settings {").then_some("self"));
+            owners.map(|owner| format!("{owner}.{field}")).any(|used| {
+                text.split(&used)
+                    .skip(1)
+                    .any(|rest| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_'))
+            })
+        })
+    };
+    let Some(table) = tree.files.get(TABLE) else { return vec![format!("{TABLE}: missing")] };
+    let keys =
+        table.split(" key(").filter_map(|row| row.trim_start().strip_prefix('"')?.split('"').next()?.split_once('.'));
+    let unread = keys.filter(|(section, field)| !is_read(section, field));
+    unread.map(|(section, field)| format!("{TABLE}: nothing reads {section}.{field}")).collect()
+}
+
+#[test]
+fn a_setting_that_nothing_reads_is_found() {
+    let table = (TABLE, "    key(\n        \"node.region\", Kind::Region),");
+    crate::passes(unread, &[table, ("node/src/a.rs", "config.node.region.parse()")]);
+    crate::finds(unread, &[table, ("node/src/a.rs", "self.region; node.region_x; // node.region")], "node.region");
+    crate::finds(unread, &[table, ("node/src/tests.rs", "config.node.region")], "node.region");
+}
