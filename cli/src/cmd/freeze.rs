@@ -10,7 +10,7 @@ use clap::Args;
 use mesh30k_api::client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{Scope, TimeMs};
+use mesh30k_ledger::types::{Scope, SpanMs, TimeMs};
 
 use crate::exit::RefusedError;
 use crate::output::{json, line, or_dash};
@@ -68,6 +68,10 @@ struct Order {
 }
 
 impl Freeze {
+    pub(crate) const fn span(&self) -> SpanMs {
+        SpanMs(self.minutes * MINUTE_MS)
+    }
+
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         self.order.run(session, "freeze", |scope, reason, now| {
             Operation::Freeze(FreezeOperation { scope, reason, until: now.plus_ms(self.minutes * MINUTE_MS) })

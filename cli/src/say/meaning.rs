@@ -1,0 +1,54 @@
+//! A command that a sentence stands for.
+
+use std::fmt;
+
+use super::form::Slots;
+
+/// Shown as a shell would take it.
+#[derive(Debug)]
+pub(crate) struct Meaning {
+    /// What follows `mesh30k`.
+    pub(crate) arguments: Vec<String>,
+    /// Whether it changes something.
+    pub(crate) writes: bool,
+}
+
+impl Meaning {
+    /// Fills a rule's command in; none when a value is missing, or would pass for a flag.
+    pub(super) fn of(template: &str, writes: bool, mut slots: Slots) -> Option<Self> {
+        if slots.values().any(|value| value.is_empty() || value.starts_with('-')) {
+            return None;
+        }
+        let scope = ["agent", "cluster", "sector"].into_iter().find_map(|slot| Some(format!("{slot}:{}", slots.get(slot)?)));
+        let home = slots.get("cluster").and_then(|cluster| Some(cluster.split_once('-')?.0.to_owned()));
+        let hours = slots.get("minutes").and_then(|minutes| Some(minutes.parse::<u64>().ok()?.div_ceil(60).to_string()));
+        slots.extend([("scope", scope), ("home", home), ("hours", hours)].into_iter().filter_map(|(slot, value)| Some((slot, value?))));
+        let mut arguments = Vec::new();
+        for (index, part) in template.split(['[', ']']).enumerate() {
+            let words: Option<Vec<String>> = part.split_whitespace().map(|word| filled(word, &slots)).collect();
+            let is_optional = index % 2 == 1;
+            arguments.extend(if is_optional { words.unwrap_or_default() } else { words? });
+        }
+        Some(Self { arguments, writes })
+    }
+}
+
+/// `{a|b:c}` is the value of `a`, else that of `b`, else the word `c`.
+fn filled(word: &str, slots: &Slots) -> Option<String> {
+    let Some(inner) = word.strip_prefix('{').and_then(|word| word.strip_suffix('}')) else { return Some(word.to_owned()) };
+    let (names, default) = inner.split_once(':').map_or((inner, None), |(names, default)| (names, Some(default)));
+    names.split('|').find_map(|name| slots.get(name).map(String::as_str)).or(default).map(str::to_owned)
+}
+
+impl fmt::Display for Meaning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("mesh30k")?;
+        self.arguments.iter().try_for_each(|word| {
+            if word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_:.,/=".contains(letter)) {
+                write!(f, " {word}")
+            } else {
+                write!(f, " '{}'", word.replace('\'', r"'\''"))
+            }
+        })
+    }
+}
