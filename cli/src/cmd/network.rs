@@ -3,6 +3,7 @@
 mod checkpoint;
 mod founding;
 mod introduction;
+mod page;
 mod power;
 mod show;
 #[cfg(test)]
@@ -75,6 +76,9 @@ pub(crate) enum Network {
     /// Make the next edition, with a fresh checkpoint from your node; operators sign it anew.
     #[command(after_help = "Example: mesh30k network renew network.json --expires +30d")]
     Renew(Renew),
+    /// Write a static page of how the network is, to be put on any web server.
+    #[command(after_help = "Example: mesh30k network page --out public --network network.json")]
+    Page(page::Page),
 }
 
 #[derive(Args)]
@@ -136,6 +140,7 @@ impl Network {
         let now = TimeMs(wall_ms());
         match self {
             Self::Introduce(introduce) => introduce.run(session),
+            Self::Page(page) => page.run(session),
             Self::New(new) => new.run(session, now),
             Self::Add { file, introductions } => edit(session, &file, |network| {
                 introductions.iter().try_for_each(|path| {

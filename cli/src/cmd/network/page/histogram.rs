@@ -1,0 +1,79 @@
+//! The last event around its T.
+
+use mesh30k_api::report::LastEventRow;
+use mesh30k_terminal::{grouped, percent};
+
+use super::html::{Html, html};
+use crate::units::utc;
+
+/// Each is an edge of the mesh's own buckets, so that none has to be split.
+const EDGES_MS: [i64; 13] = [-50, -10, -8, -6, -4, -2, 0, 2, 4, 6, 8, 10, 50];
+/// The bars within 10 ms of T.
+const WINDOW: std::ops::Range<usize> = 2..12;
+/// Those between and beyond the edges, and one for who never acted.
+const BARS: usize = EDGES_MS.len() + 2;
+const FLOOR_PX: u64 = 170;
+const TALLEST_PX: u64 = 145;
+
+pub(super) fn render(event: &LastEventRow) -> Html {
+    let counts = counts(event);
+    let (within, most) = (counts[WINDOW].iter().sum(), counts.into_iter().fold(1, u64::max));
+    let x = |bars: f64| format!("{:.2}%", bars * 100.0 / BARS as f64);
+    let bars = counts.into_iter().enumerate().filter(|(_, count)| *count > 0).map(|(bar, count)| {
+        let kind = if WINDOW.contains(&bar) {
+            "good"
+        } else if bar + 1 < BARS {
+            "warn"
+        } else {
+            "bad"
+        };
+        let height = (count.saturating_mul(TALLEST_PX) / most).max(2);
+        let (left, top) = (bar as f64, FLOOR_PX - height);
+        let rect = html!(
+            r#"<rect class="{}" x="{}" y="{}" width="6%" height="{}" rx="2"/>"#,
+            kind,
+            x(left + 0.05),
+            top,
+            height
+        );
+        html!(r#"{}<text x="{}" y="{}">{}</text>"#, rect, x(left + 0.5), top - 5, grouped(count))
+    });
+    let ticks = EDGES_MS.into_iter().zip(1_u8..).map(|(ms, bar)| {
+        let label = if ms == 0 { "T".to_owned() } else { format!("{ms:+}").replace('-', "−") };
+        html!(r#"<text class="quiet" x="{}" y="188">{}</text>"#, x(bar.into()), label)
+    });
+    html!(
+        r#"<p class="headline"><b>{}</b><span>{} of {} agents acted within 10 ms of T, as the mesh estimates it.
+<small>T was {}.</small></span></p>
+<svg class="histogram" aria-hidden="true"><rect class="band" x="{}" width="{}" height="170" rx="4"/>{}{}
+<line x2="100%" y1="170" y2="170"/><text class="quiet" x="8" y="188">ms</text><text class="quiet" x="96.5%" y="188">never</text></svg>"#,
+        percent(within, event.enrolled),
+        grouped(within),
+        grouped(event.enrolled),
+        utc(event.at),
+        x(WINDOW.start as f64),
+        x(WINDOW.len() as f64),
+        bars.collect::<Html>(),
+        ticks.collect::<Html>(),
+    )
+}
+
+fn counts(event: &LastEventRow) -> [u64; BARS] {
+    let mut counts = [0; BARS];
+    for row in &event.errors {
+        counts[EDGES_MS.partition_point(|ms| Some(ms * 1_000) <= row.from_us)] += row.count;
+    }
+    counts[BARS - 1] = event.enrolled.saturating_sub(counts.iter().sum());
+    counts
+}
+
+#[test]
+fn everybody_enrolled_stands_in_one_bar() {
+    let row = |from_us| mesh30k_api::events::ReleaseErrorRow { from_us, to_us: None, count: 1 };
+    let errors = [None, Some(-10_000), Some(-50), Some(0), Some(8_000), Some(10_000), Some(50_000)].map(row).into();
+    let (event, at) = (mesh30k_core::event::EventId([0; 16]), mesh30k_ledger::types::TimeMs(0));
+    assert_eq!(
+        counts(&LastEventRow { event, at, enrolled: 10, errors }),
+        [1, 0, 1, 0, 0, 0, 1, 1, 0, 0, 0, 1, 1, 1, 3]
+    );
+}

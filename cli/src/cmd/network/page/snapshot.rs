@@ -1,0 +1,195 @@
+//! What a node knew of its network at one moment, as a page.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_api::nodes::NodeRow;
+use mesh30k_api::proposals::ProposalRow;
+use mesh30k_api::report::FigureReport;
+use mesh30k_api::status::Status;
+use mesh30k_config::NetworkDescription;
+use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_terminal::{grouped, percent};
+
+use super::histogram;
+use super::html::{Html, html};
+use crate::output::{from_now, or_dash};
+use crate::units::utc;
+
+/// A chain whose last block is older stands still, or the observer has lost it.
+const BLOCK_AGE_MAX_MS: u64 = 60_000;
+const PROPOSALS_SHOWN: usize = 5;
+/// Nodes name their versions themselves, so there may be any number.
+const GROUPS_SHOWN: usize = 6;
+
+pub(super) struct Snapshot {
+    pub(super) status: Status,
+    pub(super) network: Option<NetworkDescription>,
+    pub(super) nodes: Vec<NodeRow>,
+    pub(super) validators: BTreeSet<NodeId>,
+    pub(super) report: FigureReport,
+    pub(super) proposals: Vec<ProposalRow>,
+}
+
+impl Snapshot {
+    pub(super) fn render(&self) -> String {
+        let status = &self.status;
+        let event =
+            self.report.last_event.as_ref().map_or_else(|| hint("No event was counted yet."), histogram::render);
+        let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("not known"));
+        let nodes =
+            html!("<h3>By reachability</h3>{}<h3>By version</h3>{}", self.nodes_by(|node| node.reach()), versions);
+        let wide = [panel("The last event around T", &event), panel("Find my node", &self.directory())];
+        let narrow =
+            [panel("Nodes", &nodes), panel("The last 24 hours", &self.figures()), panel("Votes", &self.votes())];
+        let page = html!(
+            include_str!("index.html"),
+            status.chain,
+            or_dash(status.node),
+            self.verdict(),
+            status.clock.0,
+            utc(status.clock),
+            self.tiles(),
+            Html::from_iter(wide),
+            Html::from_iter(narrow),
+            status.genesis,
+            status.replay,
+        );
+        page.0
+    }
+
+    fn verdict(&self) -> Html {
+        let status = &self.status;
+        let (kind, words) = if status.halted.is_some() {
+            ("bad", "The chain has halted at this node".to_owned())
+        } else if status.clock.0.saturating_sub(status.final_time.0) > BLOCK_AGE_MAX_MS {
+            ("bad", "This node sees no new blocks".to_owned())
+        } else if let Some(freeze) = status.freezes.first() {
+            ("frozen", format!("Frozen: {} until {}, “{}”", freeze.scope, utc(freeze.until), freeze.reason))
+        } else {
+            ("good", "The chain is running".to_owned())
+        };
+        html!(r#"<p id="verdict" class="{}" role="status">{}</p>"#, kind, words)
+    }
+
+    fn tiles(&self) -> Html {
+        let status = &self.status;
+        let answering = || self.nodes.iter().filter(|node| node.version.is_some());
+        let block = (
+            from_now(status.clock, status.final_time.min(status.clock)).replace("ago", "old"),
+            format!("block {}, when this page was made", grouped(status.final_height.0)),
+        );
+        let nodes = (
+            format!("{} of {}", answering().count(), self.nodes.len()),
+            format!("with {} agents", grouped(answering().map(|node| node.agents as u64).sum())),
+        );
+        let upgrade = match &status.protocol.pending {
+            Some(next) => (
+                format!("Protocol {}", next.version),
+                format!("once {} validators run it; {} do", next.needed, next.ready.len()),
+            ),
+            None => ("None voted".to_owned(), format!("protocol {} is in force", status.protocol.version)),
+        };
+        let end = match self.network.as_ref().map(|network| (network.ends, &network.successor)) {
+            Some((Some(ends), Some(next))) => (ends.date(), format!("then: {next}")),
+            Some((Some(ends), None)) => (ends.date(), from_now(status.clock, ends)),
+            Some((None, _)) => ("None set".to_owned(), "by the network file".to_owned()),
+            None => ("Not known".to_owned(), "made without the network file".to_owned()),
+        };
+        [("Last final block", block), ("Nodes that answer", nodes), ("Next upgrade", upgrade), ("End date", end)]
+            .into_iter()
+            .map(|(name, (value, note))| {
+                html!("<div><dt>{}</dt><dd><b>{}</b><small>{}</small></dd></div>", name, value, note)
+            })
+            .collect()
+    }
+
+    /// The largest groups first.
+    fn nodes_by(&self, group: impl Fn(&NodeRow) -> &str) -> Html {
+        let mut groups: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
+        self.nodes.iter().for_each(|node| groups.entry(group(node)).or_insert((0, presence(node))).0 += 1);
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_by_key(|(_, (count, _))| Reverse(*count));
+        let others = groups.split_off(groups.len().min(GROUPS_SHOWN)).iter().map(|(_, (count, _))| count).sum();
+        groups.extend((others > 0).then_some(("others", (others, "quiet"))));
+        let all = self.nodes.len() as u64;
+        groups.into_iter().map(|(name, (count, kind))| share(name, kind, (count, all), &grouped(count))).collect()
+    }
+
+    fn directory(&self) -> Html {
+        let rows = self.nodes.iter().map(|node| {
+            html!(
+                r#"<tr data-node="{0}" data-names="{1} {2}"><th scope="row">{0} <small>{3}</small><td class="{4}">{5}<td>{6}<td>{7}<td>{8}<td>{9}"#,
+                node.node, node.peer_id, node.account, if self.validators.contains(&node.node) { "validator" } else { "" },
+                presence(node), node.reach(), or_dash(node.version.as_ref()), node.region, or_dash(node.sector), node.agents,
+            )
+        });
+        html!(
+            r#"<input id="find" type="search" aria-label="Number, peer id or account" placeholder="Number, peer id or account" hidden>
+<p id="found" class="hint" role="status"></p><div class="rows" tabindex="0" role="group" aria-label="All nodes"><table>
+<thead><tr><th>node<th>reached<th>version<th>region<th>sector<th>agents<tbody>{}</table></div>"#,
+            rows.collect::<Html>()
+        )
+    }
+
+    fn figures(&self) -> Html {
+        let total = &self.report.total;
+        let rows = total.rows.iter().map(|row| {
+            let (kind, value) = match row.met {
+                Some(true) => ("good", row.value_text()),
+                Some(false) => ("warn", format!("missed: {}", row.value_text())),
+                None => ("quiet", "nothing counted".to_owned()),
+            };
+            html!(r#"<dt>{} <small>{}</small><dd class="{}">{}"#, row.label, row.target_text(), kind, value)
+        });
+        let gap = if total.silent.is_empty() {
+            Html::default()
+        } else {
+            hint("Without the counts of nodes that did not answer.")
+        };
+        html!(r#"<dl class="facts">{}</dl>{}"#, rows.collect::<Html>(), gap)
+    }
+
+    /// Open ones first, then the newest.
+    fn votes(&self) -> Html {
+        if self.proposals.is_empty() {
+            return hint("Nothing was proposed yet.");
+        }
+        let mut proposals = Vec::from_iter(&self.proposals);
+        proposals.sort_by_key(|row| Reverse((row.voting_ends > self.status.clock, row.proposal)));
+        let more = proposals.split_off(proposals.len().min(PROPOSALS_SHOWN)).len();
+        let more = (more > 0).then(|| hint(&format!("And {more} more: mesh30k gov list")));
+        proposals.into_iter().map(|row| vote(row, self.status.clock)).chain(more).collect()
+    }
+}
+
+fn vote(row: &ProposalRow, now: TimeMs) -> Html {
+    let tally = [
+        ("yes", "good", row.yes),
+        ("no or veto", "warn", row.no.saturating_add(row.veto)),
+        ("abstain", "quiet", row.abstain),
+    ];
+    let tally = tally.map(|(name, kind, power)| share(name, kind, (power, row.total), &percent(power, row.total)));
+    let ends = if row.voting_ends > now { "ends" } else { "ended" };
+    let state = hint(&format!("{}; voting {ends} {}. Of all voting power:", row.status, utc(row.voting_ends)));
+    let changes: Html = row.changes.iter().map(|change| hint(change)).collect();
+    html!("<article><h3>{}. {}</h3>{}{}{}</article>", row.proposal, row.title, changes, state, Html::from_iter(tally))
+}
+
+const fn presence(node: &NodeRow) -> &'static str {
+    if node.version.is_some() { "good" } else { "bad" }
+}
+
+fn share(name: &str, kind: &str, (part, whole): (u64, u64), value: &str) -> Html {
+    let width = format!("{:.1}%", 100.0 * part as f64 / whole.max(1) as f64);
+    let bar = html!(r#"<svg aria-hidden="true"><rect class="{}" width="{}" height="8"/></svg>"#, kind, width);
+    html!(r#"<p class="share"><span>{}</span>{}<b>{}</b></p>"#, name, bar, value)
+}
+
+fn panel(title: &str, body: &Html) -> Html {
+    html!("<section><h2>{}</h2>{}</section>\n", title, *body)
+}
+
+fn hint(text: &str) -> Html {
+    html!(r#"<p class="hint">{}</p>"#, text)
+}
