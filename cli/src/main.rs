@@ -13,6 +13,7 @@ mod joined;
 mod node_folder;
 mod output;
 mod payments;
+mod say;
 mod session;
 mod spreadsheet;
 mod units;
@@ -23,7 +24,7 @@ use std::io::ErrorKind;
 use clap::{Parser, Subcommand};
 
 use exit::ExitCode;
-use session::SessionArgs;
+use session::{Session, SessionArgs};
 
 /// One binary: whoever starts it joins the mesh.
 #[derive(Parser)]
@@ -83,6 +84,10 @@ enum Command {
     Event(cmd::event::Event),
     /// Be the tools of an assistant, by the Model Context Protocol.
     Mcp(cmd::mcp::Mcp),
+    /// Key figures against their targets, by hour or day.
+    Report(cmd::report::Report),
+    /// Ask or order in plain words.
+    Say(cmd::say::Say),
     /// Balances, payments, receipts.
     #[command(subcommand)]
     Ledger(cmd::ledger::Ledger),
@@ -136,8 +141,17 @@ fn main() -> std::process::ExitCode {
             .into();
         }
     };
-    let session = cli.session.open();
-    let result = match cli.command {
+    match run(cli.command, cli.session.open()).and_then(|()| output::complete()) {
+        Ok(()) => ExitCode::Done.into(),
+        Err(error) => {
+            output::note(format_args!("mesh30k: {}", output::sentence(&error)));
+            ExitCode::of(&error).into()
+        }
+    }
+}
+
+fn run(command: Command, session: Session) -> anyhow::Result<()> {
+    match command {
         Command::Join(command) => command.run(&session),
         Command::Doctor(command) => command.run(&session),
         Command::Dashboard(command) => command.run(&session),
@@ -154,6 +168,8 @@ fn main() -> std::process::ExitCode {
         Command::Mesh(command) => command.run(&session),
         Command::Event(command) => command.run(&session),
         Command::Mcp(command) => command.run(&session),
+        Command::Report(command) => command.run(&session),
+        Command::Say(command) => command.run(&session),
         Command::Ledger(command) => command.run(&session),
         Command::Carbon(command) => command.run(&session),
         Command::Market(command) => command.run(&session),
@@ -167,13 +183,6 @@ fn main() -> std::process::ExitCode {
         Command::Freeze(command) => command.run(&session),
         Command::Thaw(command) => command.run(&session),
         Command::Task(command) => command.run(&session),
-    };
-    match result.and_then(|()| output::complete()) {
-        Ok(()) => ExitCode::Done.into(),
-        Err(error) => {
-            output::note(format_args!("mesh30k: {}", output::sentence(&error)));
-            ExitCode::of(&error).into()
-        }
     }
 }
 

@@ -196,6 +196,7 @@ mod tests {
             hosted_agents: 0,
             health: Default::default(),
             duties: Vec::new(),
+            key_figures: Default::default(),
             replay: String::new(),
             not_ready: not_ready.iter().map(|&reason| reason.to_owned()).collect(),
             warnings: Vec::new(),

@@ -5,6 +5,7 @@ mod seats;
 
 use anyhow::Result;
 use clap::Subcommand;
+use mesh30k_api::proposals::BallotRow;
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
@@ -72,6 +73,15 @@ pub(crate) enum Gov {
         /// Its number.
         proposal: ProposalId,
     },
+    /// Who voted how on a proposal, the weightiest first.
+    #[command(after_help = "Example: mesh30k gov votes 1 --choice no,no-with-veto")]
+    Votes {
+        /// Its number.
+        proposal: ProposalId,
+        /// Only these: yes, no, abstain, no-with-veto.
+        #[arg(long, value_delimiter = ',')]
+        choice: Vec<Choice>,
+    },
     /// All proposals.
     #[command(after_help = "Example: mesh30k gov list")]
     List,
@@ -96,6 +106,7 @@ impl Gov {
                 session.done(&key, Operation::Vote(Vote { proposal, choice }), &said)
             }
             Self::Show { proposal } => show(session, proposal),
+            Self::Votes { proposal, choice } => votes(session, proposal, &choice),
             Self::List => list(session),
             Self::Parameters => parameters(session),
         }
@@ -145,6 +156,23 @@ fn show(session: &Session, proposal: ProposalId) -> Result<()> {
         ftns(row.veto),
         ftns(row.total)
     ));
+    Ok(())
+}
+
+fn votes(session: &Session, proposal: ProposalId, choices: &[Choice]) -> Result<()> {
+    let mut votes: Vec<BallotRow> = session.client()?.get(&format!("/v1/proposals/{proposal}/votes"))?;
+    let cast = votes.len();
+    votes.retain(|vote| choices.is_empty() || vote.choice.parse().is_ok_and(|choice| choices.contains(&choice)));
+    votes.sort_by_key(|vote| std::cmp::Reverse(vote.weight_uftns));
+    if session.wants_json() {
+        return json(&votes);
+    }
+    line(format!("proposal {proposal}: {} of {cast} votes", votes.len()));
+    if !votes.is_empty() {
+        let names = session.names();
+        let rows = votes.into_iter().map(|vote| vec![vote.choice, ftns(vote.weight_uftns.0), names.of(&vote.account)]);
+        table(&["vote", "FTNS", "account"], &[1], rows.collect());
+    }
     Ok(())
 }
 

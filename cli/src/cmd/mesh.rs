@@ -1,12 +1,15 @@
 //! `mesh30k mesh`: look at the mesh.
 
+mod nodes;
+mod slow;
+
 use mesh30k_api::client::operations::{self, FindOrder};
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::mesh::{AgentRow, HistoryAnswer, MeshTree, StatisticsRow};
 use mesh30k_api::status::{DiskRow, DutyRow, DutyState, ProtocolRow};
 use mesh30k_core::registry::Extreme;
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
-use mesh30k_ledger::types::{AgentClass, AgentId, Region, Scope, SectorId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId, TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
 
 use crate::output::{from_now, json, line, or_dash, table};
@@ -23,13 +26,32 @@ pub(crate) enum Mesh {
     Status,
     /// Sectors, their coordinators, clusters and leads.
     #[command(after_help = "Example: mesh30k mesh tree")]
-    Tree,
+    Tree {
+        /// Only this sector.
+        #[arg(long)]
+        sector: Option<SectorId>,
+    },
+    /// Nodes: whether they answer, how they are reached, what they run.
+    #[command(after_help = "Example: mesh30k mesh nodes")]
+    Nodes,
+    /// The slowest agents, what holds them up, and who is routed around.
+    #[command(after_help = "Example: mesh30k mesh slow --sector 0 --limit 20")]
+    Slow(slow::Slow),
     /// Agents with their impedance.
     #[command(after_help = "Example: mesh30k mesh agents --sector 0 --class E --limit 10")]
     Agents {
         /// Only this sector.
         #[arg(long)]
         sector: Option<SectorId>,
+        /// Only this cluster, such as 3-2.
+        #[arg(long)]
+        cluster: Option<ClusterId>,
+        /// Only those of this node.
+        #[arg(long)]
+        node: Option<NodeId>,
+        /// Only this one.
+        #[arg(long)]
+        agent: Option<AgentId>,
         /// Only this class, A to F.
         #[arg(long)]
         class: Option<AgentClass>,
@@ -138,17 +160,22 @@ impl Mesh {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::Status => status(session),
-            Self::Tree => tree(session),
+            Self::Tree { sector } => tree(session, sector),
+            Self::Nodes => nodes::run(session),
+            Self::Slow(slow) => slow.run(session),
             Self::Find { wanted, n, state } => {
                 find(session, &FindOrder { n: Some(n), state: Some(state), ..wanted.order() })
             }
             Self::Statistics { by } => statistics(session, by),
             Self::History { agent, sector, over } => history(session, agent, sector, over),
-            Self::Agents { sector, class, state, limit } => {
+            Self::Agents { sector, cluster, node, agent, class, state, limit } => {
                 let mut query = format!("/v1/mesh/agents?limit={limit}");
                 if let Some(sector) = sector {
                     query.push_str(&format!("&sector={}", sector.0));
                 }
+                query.extend(cluster.map(|cluster| format!("&cluster={cluster}")));
+                query.extend(node.map(|node| format!("&node={node}")));
+                query.extend(agent.map(|agent| format!("&agent={agent}")));
                 if let Some(class) = class {
                     query.push_str(&format!("&class={class}"));
                 }
@@ -354,8 +381,12 @@ fn mark(tree: &MeshTree, scope: Scope) -> String {
     frozen.map(|freeze| format!(", FROZEN until {}", freeze.until)).unwrap_or_default()
 }
 
-fn tree(session: &Session) -> Result<()> {
-    let tree = session.client()?.mesh_tree()?;
+fn tree(session: &Session, only: Option<SectorId>) -> Result<()> {
+    let mut tree = session.client()?.mesh_tree()?;
+    if let Some(sector) = only {
+        tree.sectors.retain(|row| row.sector == sector);
+        anyhow::ensure!(!tree.sectors.is_empty(), "there is no sector {sector}; `mesh30k mesh tree` shows all");
+    }
     if session.wants_json() {
         return json(&tree);
     }

@@ -23,6 +23,8 @@ pub(crate) mod node;
 pub(crate) mod prove;
 pub(crate) mod quota;
 pub(crate) mod recover;
+pub(crate) mod report;
+pub(crate) mod say;
 pub(crate) mod stake;
 pub(crate) mod task;
 pub(crate) mod testnet;

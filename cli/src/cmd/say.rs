@@ -56,7 +56,7 @@ impl Say {
             note(format_args!("It lasts {}, unless it is thawed.", freeze.span()));
         }
         ensure!(!meaning.writes || self.yes || is_confirmed()?, "nothing was run; answer y, or add --yes");
-        command.run(session)
+        crate::run(command, session.clone())
     }
 }
 

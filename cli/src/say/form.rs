@@ -14,7 +14,10 @@ pub(super) type Choice = Vec<&'static str>;
 
 pub(super) enum Form {
     /// One of each of `needs`, and beside them only what is in `allows`. Plurals count.
-    AnyOrder { needs: Vec<Choice>, allows: Choice },
+    AnyOrder {
+        needs: Vec<Choice>,
+        allows: Choice,
+    },
     InOrder(Vec<Step>),
 }
 
@@ -91,7 +94,9 @@ impl Matcher {
                 (Some(slot), Token::Word(word)) if NAMES.contains(&slot) && self.is_name(word) => {
                     values.insert(slot, word.clone());
                 }
-                (Some(slot), Token::Value(name, value)) if slot == *name || slot.split_once('=') == Some((name, value)) => {
+                (Some(slot), Token::Value(name, value))
+                    if slot == *name || slot.split_once('=') == Some((name, value)) =>
+                {
                     values.insert(name, value.clone());
                 }
                 _ => return None,

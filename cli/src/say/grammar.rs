@@ -11,8 +11,16 @@ pub(super) const RULES: &str = include_str!("grammar.txt");
 const TOKENS_MAX: usize = 40;
 /// After these stands free text, and the slot it is for.
 const TAILS: [(&str, &str); 10] = [
-    (" because of ", "reason"), (" because ", "reason"), (" due to ", "reason"), (" reason: ", "reason"), (" reason ", "reason"),
-    (", ", "aside"), (" - ", "aside"), (": ", "message"), (" that ", "message"), (" saying ", "message"),
+    (" because of ", "reason"),
+    (" because ", "reason"),
+    (" due to ", "reason"),
+    (" reason: ", "reason"),
+    (" reason ", "reason"),
+    (", ", "aside"),
+    (" - ", "aside"),
+    (": ", "message"),
+    (" that ", "message"),
+    (" saying ", "message"),
 ];
 
 pub(super) struct Rule {
@@ -29,7 +37,8 @@ pub(crate) struct Grammar {
 
 impl Grammar {
     pub(crate) fn new() -> Self {
-        let mut grammar = Self { classes: BTreeMap::new(), rules: Vec::new(), matcher: Matcher { vocabulary: BTreeSet::new() } };
+        let mut grammar =
+            Self { classes: BTreeMap::new(), rules: Vec::new(), matcher: Matcher { vocabulary: BTreeSet::new() } };
         for (head, rest) in RULES.lines().filter_map(|line| line.trim().split_once(' ')) {
             let form = match head {
                 "#" => None,
@@ -58,7 +67,8 @@ impl Grammar {
 
     fn choice(&mut self, text: &'static str) -> Choice {
         let phrases = text.split([' ', '|']).filter(|phrase| !phrase.is_empty());
-        let choice: Choice = phrases.flat_map(|phrase| self.classes.get(phrase).cloned().unwrap_or_else(|| vec![phrase])).collect();
+        let choice: Choice =
+            phrases.flat_map(|phrase| self.classes.get(phrase).cloned().unwrap_or_else(|| vec![phrase])).collect();
         self.matcher.vocabulary.extend(choice.iter().flat_map(|phrase| phrase.split('_')));
         choice
     }
@@ -74,10 +84,12 @@ impl Grammar {
     /// The command that `sentence` means. `key` is who "I" is, unless the sentence names another.
     pub(crate) fn understand(&self, sentence: &str, key: Option<&str>) -> Option<Meaning> {
         let with_tails = TAILS.iter().filter_map(|(mark, slot)| self.with_tail(sentence, mark, slot));
-        let mut readings = Token::all(sentence).into_iter().chain(with_tails).filter(|tokens| tokens.len() <= TOKENS_MAX);
+        let mut readings =
+            Token::all(sentence).into_iter().chain(with_tails).filter(|tokens| tokens.len() <= TOKENS_MAX);
         readings.find_map(|tokens| {
             // "freeze sector 3?" wonders; "could you freeze sector 3?" asks for it.
-            let wonders = sentence.trim_end_matches([' ', '!']).ends_with('?') && self.after("@request", &tokens).is_none();
+            let wonders =
+                sentence.trim_end_matches([' ', '!']).ends_with('?') && self.after("@request", &tokens).is_none();
             self.apply(&tokens, key).filter(|meaning| !(meaning.writes && wonders))
         })
     }
@@ -102,7 +114,9 @@ impl Grammar {
     fn with_tail(&self, sentence: &str, mark: &str, slot: &'static str) -> Option<Vec<Token>> {
         let (head, tail) = sentence.split_once(mark)?;
         let said = Token::all(tail)?;
-        let limits = self.has("@limit", &said) || tail.contains([',', ';']) || said.iter().any(|token| matches!(token, Token::Value(..)));
+        let limits = self.has("@limit", &said)
+            || tail.contains([',', ';'])
+            || said.iter().any(|token| matches!(token, Token::Value(..)));
         let slot = match slot {
             "message" => slot,
             "reason" if !limits => slot,
@@ -136,7 +150,9 @@ impl Grammar {
         let forms = self.rules.iter().filter(|rule| rule.template.starts_with(name)).flat_map(|rule| &rule.forms);
         let leading = forms.filter_map(|form| match form {
             Form::AnyOrder { needs, .. } => needs.first(),
-            Form::InOrder(steps) => steps.iter().find_map(|step| if let Step::Once(choice) = step { Some(choice) } else { None }),
+            Form::InOrder(steps) => {
+                steps.iter().find_map(|step| if let Step::Once(choice) = step { Some(choice) } else { None })
+            }
         });
         let help = help.to_lowercase();
         let weighted: [(usize, Vec<&str>); 3] = [
@@ -145,9 +161,11 @@ impl Grammar {
             (1, help.split(|letter: char| !letter.is_alphabetic()).collect()),
         ];
         let score = |token: Token| match &token {
-            Token::Word(word) if !self.has("@filler", std::slice::from_ref(&token)) => {
-                weighted.iter().filter(|(_, words)| words.iter().any(|known| is_near(word, known))).map(|(weight, _)| weight).sum()
-            }
+            Token::Word(word) if !self.has("@filler", std::slice::from_ref(&token)) => weighted
+                .iter()
+                .filter(|(_, words)| words.iter().any(|known| is_near(word, known)))
+                .map(|(weight, _)| weight)
+                .sum(),
             Token::Word(_) => 0,
             Token::Value(slot, _) => usize::from(help.contains(slot)),
         };

@@ -19,10 +19,16 @@ impl Meaning {
         if slots.values().any(|value| value.is_empty() || value.starts_with('-')) {
             return None;
         }
-        let scope = ["agent", "cluster", "sector"].into_iter().find_map(|slot| Some(format!("{slot}:{}", slots.get(slot)?)));
+        let scope =
+            ["agent", "cluster", "sector"].into_iter().find_map(|slot| Some(format!("{slot}:{}", slots.get(slot)?)));
         let home = slots.get("cluster").and_then(|cluster| Some(cluster.split_once('-')?.0.to_owned()));
-        let hours = slots.get("minutes").and_then(|minutes| Some(minutes.parse::<u64>().ok()?.div_ceil(60).to_string()));
-        slots.extend([("scope", scope), ("home", home), ("hours", hours)].into_iter().filter_map(|(slot, value)| Some((slot, value?))));
+        let hours =
+            slots.get("minutes").and_then(|minutes| Some(minutes.parse::<u64>().ok()?.div_ceil(60).to_string()));
+        slots.extend(
+            [("scope", scope), ("home", home), ("hours", hours)]
+                .into_iter()
+                .filter_map(|(slot, value)| Some((slot, value?))),
+        );
         let mut arguments = Vec::new();
         for (index, part) in template.split(['[', ']']).enumerate() {
             let words: Option<Vec<String>> = part.split_whitespace().map(|word| filled(word, &slots)).collect();
@@ -35,7 +41,9 @@ impl Meaning {
 
 /// `{a|b:c}` is the value of `a`, else that of `b`, else the word `c`.
 fn filled(word: &str, slots: &Slots) -> Option<String> {
-    let Some(inner) = word.strip_prefix('{').and_then(|word| word.strip_suffix('}')) else { return Some(word.to_owned()) };
+    let Some(inner) = word.strip_prefix('{').and_then(|word| word.strip_suffix('}')) else {
+        return Some(word.to_owned());
+    };
     let (names, default) = inner.split_once(':').map_or((inner, None), |(names, default)| (names, Some(default)));
     names.split('|').find_map(|name| slots.get(name).map(String::as_str)).or(default).map(str::to_owned)
 }

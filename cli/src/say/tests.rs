@@ -27,8 +27,10 @@ fn no_order_survives_a_denial_a_doubt_or_a_limit() {
     assert!(orders.len() >= 10, "{orders:?}");
     for order in orders {
         let before = ["don't", "never", "should I", "how do I", "who can", "why did you", "tomorrow"];
-        let after = [" except sector 9", ", but not agent 1", " tomorrow", " if it fails", " in 10 minutes", ", no wait"];
-        let changed = before.iter().map(|words| format!("{words} {order}")).chain(after.map(|words| format!("{order}{words}")));
+        let after =
+            [" except sector 9", ", but not agent 1", " tomorrow", " if it fails", " in 10 minutes", ", no wait"];
+        let changed =
+            before.iter().map(|words| format!("{words} {order}")).chain(after.map(|words| format!("{order}{words}")));
         for sentence in changed {
             let meaning = grammar.understand(&sentence, None);
             assert!(meaning.is_none(), "{sentence}: {meaning:?}");
@@ -40,11 +42,17 @@ fn no_order_survives_a_denial_a_doubt_or_a_limit() {
 fn every_rule_yields_a_command_that_exists() {
     let values = "sector=1 cluster=1-2 agent=3 node=4 proposal=5 conflict=0:6 class=C region=KE capability=compute number=7 \
                   minutes=60 name=bob key=alice text=hello";
-    let mut all: Slots = values.split(' ').filter_map(|pair| pair.split_once('=')).map(|(slot, value)| (slot, value.to_owned())).collect();
+    let mut all: Slots = values
+        .split(' ')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(slot, value)| (slot, value.to_owned()))
+        .collect();
     all.extend([("event", "a".repeat(32)), ("hash", "a".repeat(64))]);
     for rule in Grammar::new().rules {
         // No sentence names both where a command takes only one.
-        let without = |slot| Meaning::of(rule.template, rule.writes, all.clone().into_iter().filter(|(name, _)| *name != slot).collect());
+        let without = |slot| {
+            Meaning::of(rule.template, rule.writes, all.clone().into_iter().filter(|(name, _)| *name != slot).collect())
+        };
         let meanings: Vec<Meaning> = ["agent", "sector"].into_iter().filter_map(without).collect();
         assert!(!meanings.is_empty() && !rule.forms.is_empty(), "{}", rule.template);
         meanings.iter().for_each(|meaning| drop(parse(meaning).unwrap()));
@@ -58,13 +66,19 @@ fn the_rules_are_well_formed() {
         assert!(head.starts_with('@') || ["#", "read", "write", "words", "order"].contains(&head), "{head}");
     }
     let vocabulary = Grammar::new().matcher.vocabulary;
-    assert_eq!(vocabulary.iter().find(|word| word.contains(['@', '?', '*', '+'])), None, "a class before its definition");
+    assert_eq!(
+        vocabulary.iter().find(|word| word.contains(['@', '?', '*', '+'])),
+        None,
+        "a class before its definition"
+    );
 }
 
 #[test]
 fn what_is_not_understood_has_neighbours() {
     let grammar = Grammar::new();
-    for (sentence, wanted) in [("freze sector 3", "freeze"), ("how do I rotate my key?", "key rotate"), ("unfreeze", "thaw")] {
+    for (sentence, wanted) in
+        [("freze sector 3", "freeze"), ("how do I rotate my key?", "key rotate"), ("unfreeze", "thaw")]
+    {
         let found = nearest(&grammar, sentence);
         assert!(found.iter().any(|(name, _)| name == wanted), "{sentence}: {found:?}");
     }

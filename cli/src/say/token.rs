@@ -1,12 +1,22 @@
 //! A sentence as words and values.
 
 /// Mean the same wherever they stand: nothing.
-const IDLE: [&str; 12] = ["the", "please", "pls", "now", "just", "kindly", "immediately", "currently", "asap", "thanks", "hey", "whole"];
-const NUMERALS: [&str; 13] = ["zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"];
+const IDLE: [&str; 12] =
+    ["the", "please", "pls", "now", "just", "kindly", "immediately", "currently", "asap", "thanks", "hey", "whole"];
+const NUMERALS: [&str; 13] =
+    ["zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"];
 /// Nouns that a number names one of.
 const NUMBERED: [&str; 4] = ["sector", "agent", "node", "proposal"];
 const CONTRACTIONS: [(&str, &str); 9] = [
-    ("can't", "can not"), ("won't", "will not"), ("n't", " not"), ("let's", "lets"), ("'s", " is"), ("'re", " are"), ("'m", " am"), ("'ve", " have"), ("'d", " would"),
+    ("can't", "can not"),
+    ("won't", "will not"),
+    ("n't", " not"),
+    ("let's", "lets"),
+    ("'s", " is"),
+    ("'re", " are"),
+    ("'m", " am"),
+    ("'ve", " have"),
+    ("'d", " would"),
 ];
 const COUNTRIES: &str = "australia:AU brazil:BR britain:GB canada:CA china:CN france:FR germany:DE india:IN ireland:IE italy:IT \
     japan:JP kenya:KE netherlands:NL nigeria:NG norway:NO poland:PL singapore:SG spain:ES sweden:SE uk:GB usa:US";
@@ -23,7 +33,8 @@ impl Token {
     /// None of a sentence with an open quotation.
     pub(super) fn all(sentence: &str) -> Option<Vec<Self>> {
         let mut sentence = sentence.replace(['“', '”'], "\"").replace(['‘', '’'], "'");
-        if let Some((before, (quoted, after))) = sentence.split_once(" '").and_then(|(before, rest)| Some((before, rest.rsplit_once('\'')?)))
+        if let Some((before, (quoted, after))) =
+            sentence.split_once(" '").and_then(|(before, rest)| Some((before, rest.rsplit_once('\'')?)))
             && !sentence.contains('"')
         {
             sentence = format!("{before} \"{quoted}\"{after}");
@@ -51,13 +62,16 @@ impl Token {
         if let Some((slot, value, length)) = named(words).or_else(|| span(words)) {
             return Some((Self::Value(slot, value), length));
         }
-        let follows = |words: &[&str]| matches!(before.last(), Some(Self::Word(last)) if words.contains(&last.as_str()));
+        let follows =
+            |words: &[&str]| matches!(before.last(), Some(Self::Word(last)) if words.contains(&last.as_str()));
         let is_decimal = word.split_once('.').is_some_and(|(whole, part)| is_digits(whole) && is_digits(part));
         let token = match number(word).map(|number| number.to_string()) {
             // The 4 of "sectors 3 and 4" is no count of rows.
             Some(_) if before.iter().any(|token| matches!(token, Self::Value(..))) => Self::Word(word.to_owned()),
             Some(_) if follows(&["which"]) => Self::Word(word.to_owned()),
-            Some(id) if follows(&["in", "on", "of", "for", "against", "at", "to", "from", "with", "about", "is"]) => Self::Value("id", id),
+            Some(id) if follows(&["in", "on", "of", "for", "against", "at", "to", "from", "with", "about", "is"]) => {
+                Self::Value("id", id)
+            }
             Some(number) => Self::Value("number", number),
             None if is_decimal => Self::Value("amount", word.to_owned()),
             None => Self::Word(word.to_owned()),
@@ -69,25 +83,35 @@ impl Token {
 /// In lower case and without punctuation. Only the code of a country keeps its capitals, which tell "in IT" from "in it".
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
-    for word in text.split_whitespace().map(|word| word.trim_end_matches([',', '.', '?', '!', ':', ';']).trim_start_matches('#')) {
+    for word in text
+        .split_whitespace()
+        .map(|word| word.trim_end_matches([',', '.', '?', '!', ':', ';']).trim_start_matches('#'))
+    {
         let last = words.last().map_or("", String::as_str);
         if is_country(word) && ["in", "of", "for", "region"].contains(&last) && word != "UK" {
             words.push(word.to_owned());
             continue;
         }
         let mut word = word.to_lowercase();
-        if matches!((last, word.as_str()), ("right", "now" | "away") | ("for", "now") | ("at", "once" | "moment" | "present") | ("thank", "you")) {
+        if matches!(
+            (last, word.as_str()),
+            ("right", "now" | "away") | ("for", "now") | ("at", "once" | "moment" | "present") | ("thank", "you")
+        ) {
             words.pop();
             continue;
         }
         if word == "number" && NUMBERED.contains(&last) {
- continue;
-}
+            continue;
+        }
         if !word.starts_with(|first: char| first.is_ascii_digit() || first == '-') {
             word = word.replacen(':', " ", 1);
         }
         let word = CONTRACTIONS.iter().fold(word, |word, (short, long)| word.replace(short, long));
-        words.extend(word.split_whitespace().filter(|word| !IDLE.contains(word) && !["-", "—", "–"].contains(word)).map(str::to_owned));
+        words.extend(
+            word.split_whitespace()
+                .filter(|word| !IDLE.contains(word) && !["-", "—", "–"].contains(word))
+                .map(str::to_owned),
+        );
     }
     words
 }
@@ -99,10 +123,14 @@ fn named(words: &[&str]) -> Option<(&'static str, String, usize)> {
     let (slot, value, length) = match *words {
         ["cluster", id, ..] if is_pair(id, '-') => ("cluster", id, 2),
         ["conflict", id, ..] if is_pair(id, ':') => ("conflict", id, 2),
-        ["class", letter @ ("a" | "b" | "c" | "d" | "e" | "f"), ..] => return Some(("class", letter.to_uppercase(), 2)),
+        ["class", letter @ ("a" | "b" | "c" | "d" | "e" | "f"), ..] => {
+            return Some(("class", letter.to_uppercase(), 2));
+        }
         ["for", reason @ ("maintenance" | "drill" | "testing" | "repairs"), ..] => ("reason", reason, 2),
         ["for" | "as", "a", reason @ ("drill" | "precaution"), ..] => ("reason", reason, 3),
-        [skill @ ("sense" | "actuate" | "compute" | "infer" | "store" | "relay" | "review"), ..] => ("capability", skill, 1),
+        [skill @ ("sense" | "actuate" | "compute" | "infer" | "store" | "relay" | "review"), ..] => {
+            ("capability", skill, 1)
+        }
         ["gpu" | "gpus", ..] => ("class", "D", 1),
         ["humans", ..] => ("class", "F", 1),
         ["inference", ..] => ("capability", "infer", 1),

@@ -1,7 +1,7 @@
 //! `/v1/mesh`: sectors, clusters and agents, and what the impedance registry knows of them.
 
 use mesh30k_core::attached::{AgentName, Skill};
-use mesh30k_core::registry::{EnergySource, Extreme};
+use mesh30k_core::registry::{Bottleneck, EnergySource, Extreme};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -188,4 +188,22 @@ pub struct PeriodRow {
     pub mean_us: u64,
     /// The highest; of a sector, of its 95th percentiles.
     pub worst_us: u64,
+}
+
+/// One row of `GET /v1/mesh/slow`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SlowRow {
+    pub agent: AgentId,
+    pub host: NodeId,
+    pub cluster: ClusterId,
+    /// Whether tasks go to others because of it.
+    pub is_routed_around: bool,
+    /// Its impedance, microseconds.
+    pub z_us: u64,
+    /// The largest part of that,
+    pub bottleneck: Bottleneck,
+    /// and how large it is.
+    pub bottleneck_us: u64,
+    /// Pieces of work that wait at it.
+    pub queue_depth: u32,
 }

@@ -1,6 +1,6 @@
 //! `/v1/proposals`: what is voted on.
 
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -28,4 +28,14 @@ pub struct ProposalRow {
     pub voting_ends: TimeMs,
     /// Why it was defeated or failed, in words.
     pub reason: Option<String>,
+}
+
+/// One row of `GET /v1/proposals/{id}/votes`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BallotRow {
+    pub account: AccountId,
+    /// `yes`, `no`, `abstain` or `no-with-veto`.
+    pub choice: String,
+    /// Before the cap.
+    pub weight_uftns: Uftns,
 }

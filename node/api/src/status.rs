@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::health::HealthReport;
 
 use crate::freezes::FreezeRow;
+use crate::report::KeyFigures;
 
 /// `GET /v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -62,6 +63,9 @@ pub struct Status {
     pub conflicts: ConflictCounts,
     /// What the node does for the ledger by itself, and when it last did.
     pub duties: Vec<DutyRow>,
+    /// Of the last 24 hours in this node's own sectors; up to half a minute old.
+    #[serde(default)]
+    pub key_figures: KeyFigures,
     /// How the delays of the hosted agents come about, in words; empty when nothing is replayed.
     pub replay: String,
     /// What is still missing before the node is ready; empty when ready.

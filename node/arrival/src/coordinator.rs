@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::{DownMessage, ParentAction, ParentMachine, UpMessage};
+use mesh30k_core::event::{DownMessage, EventId, ParentAction, ParentMachine, UpMessage};
+use mesh30k_core::figures::DispatchedEvent;
 use mesh30k_core::lead::Tenure;
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
@@ -26,6 +27,8 @@ struct Coordinated {
     machine: ParentMachine,
     /// Nodes that asked for its reports, and until when (machine's clock).
     watchers: BTreeMap<NodeId, i64>,
+    /// Events that the machine has yet to sum up; it bounds them.
+    uncounted: BTreeMap<EventId, DispatchedEvent>,
 }
 
 #[derive(Default)]
@@ -45,6 +48,7 @@ impl Coordinator {
             let own = self.sectors.entry(sector).or_insert_with(|| Coordinated {
                 machine: ParentMachine::new(Scope::Sector(sector), context.rules.params),
                 watchers: BTreeMap::new(),
+                uncounted: BTreeMap::new(),
             });
             own.watchers.retain(|_, until| *until > now.wall_us);
             own.machine.retain_children(|child| match child {
@@ -104,9 +108,17 @@ impl Coordinator {
         let actions = match message {
             DownMessage::Prepare(prepare) => {
                 let enrolments = context.topology.enrol(&prepare.event.event, Level::ClustersOf(sector));
-                own.machine.on_prepare(now.mesh, prepare, &enrolments)
+                let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
+                // A repetition brings no actions, and no summary.
+                let dispatched =
+                    DispatchedEvent::new(&prepare.event.event, prepare.sent_at).filter(|_| !actions.is_empty());
+                own.uncounted.extend(dispatched.map(|dispatched| (prepare.event.event.id, dispatched)));
+                actions
             }
-            DownMessage::Cancel(event) => own.machine.on_cancel(*event),
+            DownMessage::Cancel(event) => {
+                own.uncounted.remove(event);
+                own.machine.on_cancel(*event)
+            }
         };
         self.act(context, now, sector, actions);
         Ok(())
@@ -153,7 +165,7 @@ impl Coordinator {
         self.sectors.values().filter_map(|sector| sector.machine.next_wakeup()).min()
     }
 
-    fn act(&self, context: &mut Context, now: &Now, sector: SectorId, actions: Vec<ParentAction>) {
+    fn act(&mut self, context: &mut Context, now: &Now, sector: SectorId, actions: Vec<ParentAction>) {
         let scope = Scope::Sector(sector);
         for action in actions {
             match action {
@@ -176,6 +188,11 @@ impl Coordinator {
                     }
                 }
                 ParentAction::ToParent(UpMessage::Aggregate(aggregate)) => {
+                    let dispatched =
+                        self.sectors.get_mut(&sector).and_then(|own| own.uncounted.remove(&aggregate.event));
+                    if let Some(outcome) = dispatched.and_then(|event| event.outcome(now.mesh, &aggregate.tally)) {
+                        context.view.count_event(sector, outcome, now.mesh);
+                    }
                     let origin = self.origins.of(aggregate.event, scope);
                     let answers = self.answers.sum(aggregate.event, scope).to_wire();
                     let up = Message::Up { tenure: None, message: UpMessage::Aggregate(aggregate), answers };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mesh30k_core::event::ArrivalParams;
+use mesh30k_core::figures::EventOutcome;
 use mesh30k_core::health::HealthView;
 use mesh30k_core::lead::{LeaseError, Tenure};
 use mesh30k_core::time::TimeUs;
@@ -22,6 +23,9 @@ use mesh30k_runtime::roster::SharedRoster;
 pub trait MeshView: Send + Sync + 'static {
     /// The coordinator of a sector.
     fn coordinator(&self, sector: SectorId) -> Option<NodeId>;
+
+    /// Adds an event that this node coordinated to the key figures.
+    fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs);
 
     /// Who may act for a cluster at `now`, and by which right.
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)>;

@@ -166,6 +166,12 @@ impl DataDir {
         self.path.join("signlog")
     }
 
+    /// File of the key figures that this node counted.
+    #[must_use]
+    pub fn figures(&self) -> PathBuf {
+        self.path.join("figures.json")
+    }
+
     /// Folder of attached agents and tokens.
     #[must_use]
     pub fn attached(&self) -> PathBuf {

@@ -17,6 +17,7 @@ pub mod conflict;
 pub mod council;
 pub mod delay;
 pub mod event;
+pub mod figures;
 pub mod freeze;
 pub mod health;
 pub mod heartbeat;

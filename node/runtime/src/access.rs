@@ -78,6 +78,8 @@ rules! {
     CONTROL_LEADER = on_lane(lanes::CONTROL, "control: who leads", Stranger, (6_000, 64), "a look at memory");
     /// What changed in a sector.
     CONTROL_NEWS = on_lane(lanes::CONTROL, "control: news", Member, (1_200, 16), "heartbeats of a sector copied, 1 MiB");
+    /// The key figures of a sector, or the version of the program.
+    CONTROL_FIGURES = on_lane(lanes::CONTROL, "control: figures, version", Member, (6_000, 64), "30 periods copied");
     /// What came too late, or in a version or for a chain that is not this node's. Honest peers send such, too.
     CONTROL_VOID = on_lane(lanes::CONTROL, "control: late, other versions", Stranger, (120, ANY), "an envelope read, the known versions told");
     /// A question with a known answer, to a host.

@@ -5,7 +5,7 @@ use axum::extract::State;
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::offices::OfficeRow;
 use mesh30k_api::parameters::ParameterRow;
-use mesh30k_api::proposals::ProposalRow;
+use mesh30k_api::proposals::{BallotRow, ProposalRow};
 use mesh30k_api::validators::{ValidatorRow, ValidatorsAnswer};
 use mesh30k_ledger::features::governance::{Office, Proposal, ProposalStatus};
 use mesh30k_ledger::features::staking::StakeRole;
@@ -22,6 +22,8 @@ use super::state::ApiState;
 
 /// Proposals shown, at most.
 const PROPOSAL_ROWS_MAX: usize = 1_000;
+/// Votes shown of one, at most.
+const BALLOT_ROWS_MAX: usize = 100_000;
 /// Unsettled ones told to those who watch, at most.
 const UNSETTLED_ROWS_MAX: usize = 8;
 /// From so many voters on, no voter counts for more than the cap.
@@ -57,6 +59,23 @@ pub(super) async fn proposal(
     let (proposal, parameters) = read.map_err(|error| ApiError::internal(&error))?;
     let proposal = proposal.ok_or_else(|| ApiError::not_found(format!("there is no proposal {id}")))?;
     Ok(Json(row(&proposal, &parameters)))
+}
+
+pub(super) async fn votes(
+    State(state): State<ApiState>,
+    Segment(id): Segment<ProposalId>,
+) -> Result<Json<Vec<BallotRow>>, ApiError> {
+    let read = state
+        .ledger()
+        .read(|state| query::proposal(state, id)?.map(|_| query::votes(state, id, BALLOT_ROWS_MAX)).transpose());
+    let votes = read.map_err(|error| ApiError::internal(&error))?;
+    let votes = votes.ok_or_else(|| ApiError::not_found(format!("there is no proposal {id}")))?;
+    let rows = votes.into_iter().map(|(account, vote)| BallotRow {
+        account,
+        choice: vote.choice.to_string(),
+        weight_uftns: vote.weight,
+    });
+    Ok(Json(rows.collect()))
 }
 
 pub(super) async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec<ParameterRow>>, ApiError> {

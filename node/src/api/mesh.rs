@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::mesh::{AgentRow, FoundRow, HistoryAnswer, MeshLayout, MeshTree, StatisticsRow};
 use mesh30k_core::registry::{AgentState, Capabilities, Order, Query, Resolution};
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Region, SectorId};
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, SectorId};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -66,6 +66,9 @@ pub(super) struct HistoryParams {
 #[serde(deny_unknown_fields)]
 pub(super) struct AgentParams {
     sector: Option<SectorId>,
+    cluster: Option<ClusterId>,
+    node: Option<NodeId>,
+    agent: Option<AgentId>,
     class: Option<AgentClass>,
     state: Option<String>,
     limit: Option<usize>,
@@ -85,9 +88,11 @@ pub(super) async fn agents(
     State(state): State<ApiState>,
     Params(params): Params<AgentParams>,
 ) -> Result<Json<Vec<AgentRow>>, ApiError> {
-    let AgentParams { sector, class, state: wanted, limit } = params;
+    let AgentParams { sector, cluster, node, agent, class, state: wanted, limit } = params;
     let limit = Some(limit.unwrap_or(AGENT_ROWS).min(AGENT_ROWS_MAX));
-    Ok(Json(state.member()?.mesh.agents(&AgentFilter { sector, class, state: wanted, limit }).await))
+    Ok(Json(
+        state.member()?.mesh.agents(&AgentFilter { sector, cluster, node, agent, class, state: wanted, limit }).await,
+    ))
 }
 
 /// The best agents for something.

@@ -22,6 +22,7 @@ mod problem;
 mod proofs;
 mod purchases;
 mod readiness;
+mod report;
 mod routes;
 mod server;
 mod stakes;

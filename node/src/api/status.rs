@@ -74,6 +74,7 @@ pub(super) fn look(state: &ApiState) -> Status {
         health: super::health::brief(state),
         conflicts: state.member().map(|member| member.conflicts.counts()).unwrap_or_default(),
         duties: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
+        key_figures: state.member().map(|member| member.mesh.sectors().books().shown()).unwrap_or_default(),
         replay: state.replay().to_owned(),
         not_ready: state.not_ready(),
         warnings: state.warnings(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesh30k_arrival::{ArrivalHandle, MeshView};
+use mesh30k_core::figures::EventOutcome;
 use mesh30k_core::freeze::FreezeView;
 use mesh30k_core::health::HealthView;
 use mesh30k_core::heartbeat::AgentReport;
@@ -16,6 +17,10 @@ use super::{AgentReports, FreezeSink, MeshHandle};
 impl MeshView for MeshHandle {
     fn coordinator(&self, sector: SectorId) -> Option<NodeId> {
         self.sectors().find_coordinator(sector).map(|coordinator| coordinator.node)
+    }
+
+    fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs) {
+        self.sectors().books().write(sector, |book| book.on_event(now, outcome));
     }
 
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {

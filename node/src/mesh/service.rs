@@ -24,7 +24,7 @@ use super::ledger::MeshLedger;
 use super::post::{PostParts, Postbox};
 use super::reports::AgentReports;
 use super::trends::{self, SharedTrends};
-use crate::sectors::{LeftBehind, SectorParts, SectorService};
+use crate::sectors::{FigureBooks, LeftBehind, SectorParts, SectorService};
 
 /// Wishes of coordinators that wait for the host's loop, at most.
 const HOST_SIGNALS: usize = 64;
@@ -48,6 +48,7 @@ pub struct MeshParts {
     pub reports: Arc<dyn AgentReports>,
     /// Whether the chain went on by rules that this node does not have: then it hosts and leads no more.
     pub is_left_behind: LeftBehind,
+    pub books: FigureBooks,
     /// Counters.
     pub metrics: Metrics,
 }
@@ -66,7 +67,7 @@ impl MeshService {
     /// # Errors
     /// [`AcceptError`] when lane "control" is taken.
     pub fn start(parts: MeshParts) -> Result<Self, AcceptError> {
-        let MeshParts { me, key, control, roster, groups, ledger, reports, is_left_behind, metrics } = parts;
+        let MeshParts { me, key, control, roster, groups, ledger, reports, is_left_behind, books, metrics } = parts;
         let stop = CancellationToken::new();
         let inbox = control.accept(lanes::CONTROL)?;
         let context = ledger.context();
@@ -76,6 +77,7 @@ impl MeshService {
             post: post.clone(),
             groups,
             is_left_behind,
+            books,
             ledger: Arc::clone(&ledger),
             stop: stop.clone(),
         });
@@ -157,6 +159,7 @@ impl MeshService {
         {
             tracing::warn!("the farewell to the mesh took too long and was left out");
         }
+        self.handle.sectors().save_figures().await;
     }
 
     /// Ends all loops without a farewell, as a crash would.

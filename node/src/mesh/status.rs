@@ -5,7 +5,7 @@ use mesh30k_core::freeze::FreezeView;
 use mesh30k_core::registry::AgentState;
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::features::topology::{AgentRecord, SectorRecord};
-use mesh30k_ledger::types::{AgentClass, SectorId};
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
 use mesh30k_runtime::roster::Roster;
 
 use super::handle::MeshHandle;
@@ -15,6 +15,10 @@ use super::handle::MeshHandle;
 pub struct AgentFilter {
     /// Only this sector.
     pub sector: Option<SectorId>,
+    pub cluster: Option<ClusterId>,
+    /// Only those of this host.
+    pub node: Option<NodeId>,
+    pub agent: Option<AgentId>,
     /// Only this class.
     pub class: Option<AgentClass>,
     /// Only those in this state, in the registry's words (`active`, `offline`, ..., or `unreported`).
@@ -57,6 +61,9 @@ impl MeshHandle {
         let (roster, now, freezes) = (self.roster(), self.now(), self.freezes().view());
         let wanted = roster.agents.values().filter(|agent| {
             filter.sector.is_none_or(|sector| agent.cluster.sector == sector)
+                && filter.cluster.is_none_or(|cluster| agent.cluster == cluster)
+                && filter.node.is_none_or(|node| agent.node == node)
+                && filter.agent.is_none_or(|id| agent.id == id)
                 && filter.class.is_none_or(|class| agent.class == class)
         });
         let rows = wanted.map(|agent| self.agent_row(agent, &freezes, now));

@@ -60,11 +60,13 @@ fn answer(history: &History, resolution: Resolution, now: TimeUs) -> HistoryAnsw
     }
 }
 
-/// Looks at the registry again and again until stopped.
+/// Looks at the registry again and again, for trends and key figures, until stopped.
 pub(super) async fn run(trends: &SharedTrends, sectors: &SectorHandle, stop: &CancellationToken) {
+    let mut figures = Box::pin(sectors.keep_figures());
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
+            () = &mut figures => return,
             () = pulse::sleep(LOOK_EVERY) => {}
         }
         trends.look(sectors, sectors.now());

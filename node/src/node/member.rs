@@ -29,7 +29,7 @@ use crate::duties::{self, DutyParts};
 use crate::health;
 use crate::join::{HostProfile, Registrar};
 use crate::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
-use crate::sectors::LeftBehind;
+use crate::sectors::{FigureBooks, LeftBehind};
 use crate::tasks::{self, RunningParts, TaskParts};
 
 pub(super) struct MemberParts<'a> {
@@ -66,6 +66,7 @@ pub(super) fn start_member(
         groups: groups.clone(),
         ledger: Arc::new(ledger.clone()),
         is_left_behind: left_behind(ledger.clone()),
+        books: FigureBooks::open(data.figures()),
         reports: Arc::clone(&reports) as Arc<dyn AgentReports>,
         metrics: metrics.clone(),
     })?;

@@ -15,6 +15,7 @@ use mesh30k_runtime::roster::Roster;
 use tokio::sync::watch;
 
 use super::app::SharedSeat;
+use super::books::FigureBooks;
 use super::leaders::{Leaders, Leading};
 use super::members;
 use super::published::PublishedRegistry;
@@ -44,6 +45,7 @@ struct Copies {
 struct Inner {
     post: Postbox,
     health: HealthHandle,
+    books: FigureBooks,
     is_retired: AtomicBool,
     copies: Mutex<Copies>,
     leaders: Mutex<Leaders>,
@@ -65,10 +67,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SectorHandle {
-    pub(super) fn new(post: Postbox) -> Self {
+    pub(super) fn new(post: Postbox, books: FigureBooks) -> Self {
         Self(Arc::new(Inner {
             post,
             health: HealthHandle::default(),
+            books,
             is_retired: AtomicBool::new(false),
             copies: Mutex::default(),
             leaders: Mutex::default(),
@@ -87,6 +90,10 @@ impl SectorHandle {
 
     pub(crate) fn health(&self) -> &HealthHandle {
         &self.0.health
+    }
+
+    pub(crate) fn books(&self) -> &FigureBooks {
+        &self.0.books
     }
 
     /// Whether this node hosts and leads no more. It goes on voting: two voters that left would take their group's quorum along.

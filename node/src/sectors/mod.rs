@@ -5,7 +5,9 @@
 //! it missed; of other sectors it knows who coordinates them, and asks when somebody wants to know more.
 
 mod app;
+mod books;
 mod fetch;
+mod figures;
 mod gossip;
 mod handle;
 mod leaders;
@@ -17,6 +19,7 @@ mod voter;
 mod wire;
 
 pub(crate) use app::SharedSeat;
+pub use books::FigureBooks;
 pub use handle::{SectorHandle, SectorLeases};
 pub use leaders::Leading;
 pub use members::{ClusterHosts, away, home_cluster, home_hosts, registrations, voters};

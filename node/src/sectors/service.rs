@@ -16,6 +16,7 @@ use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::supervise;
 use tokio_util::sync::CancellationToken;
 
+use super::books::FigureBooks;
 use super::handle::SectorHandle;
 use super::{members, voter};
 use crate::mesh::{MeshLedger, Postbox};
@@ -45,6 +46,7 @@ pub struct SectorParts {
     /// Ends the service.
     pub stop: CancellationToken,
     pub is_left_behind: LeftBehind,
+    pub books: FigureBooks,
 }
 
 /// Says whether an upgrade has left this node behind, with a roster that gets no newer.
@@ -66,8 +68,8 @@ impl SectorService {
     /// Starts the service. Everything else follows from the ledger.
     #[must_use]
     pub fn start(parts: SectorParts) -> SectorHandle {
-        let SectorParts { post, groups, ledger, stop, is_left_behind } = parts;
-        let handle = SectorHandle::new(post);
+        let SectorParts { post, groups, ledger, stop, is_left_behind, books } = parts;
+        let handle = SectorHandle::new(post, books);
         let service = Self {
             handle: handle.clone(),
             groups,

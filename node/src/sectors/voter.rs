@@ -217,6 +217,10 @@ impl Voter {
                 seat.coordinator.set_members(clusters, others, now);
                 seat.coordinator.set_sectors(roster.sectors.len());
                 seat.coordinator.on_elected(leadership.term, &seat.state, now);
+                if let Some(leased_until) = seat.state.leases().iter().map(|lease| lease.until).max() {
+                    let agents = roster.clusters_of(self.sector).map(|cluster| cluster.agents.len() as u64).sum();
+                    self.hub.books().write(self.sector, |book| book.on_takeover(now, leased_until, agents));
+                }
                 let until = now.plus_us(ANNOUNCE_FOR_US);
                 self.announce = Some(Announce { next: now, gap_us: ANNOUNCE_AGAIN_US, until });
                 tracing::info!(sector = %self.sector, term = leadership.term, "this node coordinates the sector");

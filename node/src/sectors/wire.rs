@@ -1,6 +1,7 @@
 //! What travels about sectors: on lane "control" and on the topics of sectors and summaries. Kinds are only ever appended.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_core::figures::{Excerpt, Window};
 use mesh30k_core::health::{BreakerOrder, SectorHealth};
 use mesh30k_core::heartbeat::SignedHostBatch;
 use mesh30k_core::lead::{Fencing, SectorNews, Tenure};
@@ -64,6 +65,10 @@ pub enum ControlRequest {
     Probe(NodeId),
     /// These are the orders I have; which have you?
     BreakerOrders(Vec<SignedOrder<BreakerOrder>>),
+    /// What did you count of this sector as its coordinator?
+    Figures { sector: SectorId, window: Window },
+    /// Which program do you run?
+    Version,
 }
 
 /// An answer on lane "control".
@@ -89,6 +94,8 @@ pub enum ControlAnswer {
     /// Whether the probed host answered.
     Reached(bool),
     BreakerOrders(Vec<SignedOrder<BreakerOrder>>),
+    Figures(Box<Excerpt>),
+    Version(String),
 }
 
 /// A message on lane "control".

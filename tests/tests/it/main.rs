@@ -22,3 +22,4 @@ mod operations;
 mod page;
 mod strangers;
 mod trade;
+mod words;

@@ -19,6 +19,7 @@ use crate::health::HealthReport;
 use crate::journal::Change;
 use crate::listings::ListingRow;
 use crate::mesh::MeshTree;
+use crate::nodes::NodeRow;
 use crate::offices::OfficeRow;
 use crate::orders::OrderAnswer;
 use crate::parameters::ParameterRow;
@@ -53,6 +54,19 @@ impl ApiClient {
     /// `GET /v1/mesh/tree`.
     pub fn mesh_tree(&self) -> Result<MeshTree, ClientError> {
         self.get("/v1/mesh/tree")
+    }
+
+    /// `GET /v1/mesh/nodes`, all its pages.
+    pub fn nodes(&self) -> Result<Vec<NodeRow>, ClientError> {
+        let mut nodes: Vec<NodeRow> = Vec::new();
+        loop {
+            let from = nodes.last().map_or(0, |row| row.node.0.saturating_add(1));
+            let page: Vec<NodeRow> = self.get(&format!("/v1/mesh/nodes?from={from}"))?;
+            if page.last().is_none_or(|row| row.node.0 < from) {
+                return Ok(nodes);
+            }
+            nodes.extend(page);
+        }
     }
 
     /// `GET /v1/genesis`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_core::event::{ArrivalParams, Event, EventKind, SignedEvent, Strategy};
+use mesh30k_core::figures::EventOutcome;
 use mesh30k_core::health::HealthView;
 use mesh30k_core::hosted::{Replay, ReplayedEnvironment};
 use mesh30k_core::lead::{Fencing, Lease, LeaseError, LeaseTable, Tenure};
@@ -79,6 +80,8 @@ impl MeshView for FixedView {
     fn coordinator(&self, sector: SectorId) -> Option<NodeId> {
         Some(NodeId(u64::from(sector.0) + 1))
     }
+
+    fn count_event(&self, _: SectorId, _: EventOutcome, _: TimeUs) {}
 
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
         self.0.holder(cluster, now)

@@ -105,6 +105,10 @@ pub struct Tally {
     /// Of those in TRANSIT: slots that nobody works on, for their agents are gone, frozen or unmeasured and none took their place. They are
     /// not waited for.
     pub unattended: u32,
+    /// Agents whose delay until ARMED was both expected and measured.
+    pub timed: u32,
+    /// Of those, within [`crate::figures::FORETOLD_WITHIN_US`] of what was expected.
+    pub foretold: u32,
 }
 
 impl Tally {
@@ -144,6 +148,8 @@ impl Tally {
         self.unhedged = self.unhedged.saturating_add(other.unhedged);
         self.duplicates = self.duplicates.saturating_add(other.duplicates);
         self.unattended = self.unattended.saturating_add(other.unattended);
+        self.timed = self.timed.saturating_add(other.timed);
+        self.foretold = self.foretold.saturating_add(other.foretold);
         if let Some(slowest) = other.slowest {
             self.note_slowest(slowest);
         }
@@ -179,6 +185,8 @@ impl Tally {
             && u64::from(self.estimated) <= u64::from(self.possible)
             && u64::from(self.possible) <= released
             && self.duplicates <= self.hedged
+            && self.foretold <= self.timed
+            && self.timed <= self.sum(|c| c.enrolled)
             && self.unattended <= self.sum(|c| c.transit)
             && u64::from(self.duplicates) <= released
             && u64::from(self.hedged).saturating_add(u64::from(self.unhedged)) <= u64::from(self.sum(|c| c.enrolled))

@@ -29,7 +29,32 @@ pub struct Impedance {
     pub queue_depth: u32,
 }
 
+/// A term of the impedance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Bottleneck {
+    Network,
+    Processing,
+    Queue,
+    NetworkSpread,
+    ProcessingSpread,
+}
+
 impl Impedance {
+    /// The largest term of [`Self::z_us`], with its microseconds.
+    #[must_use]
+    pub fn bottleneck(&self) -> (Bottleneck, u64) {
+        let others = [
+            (Bottleneck::Processing, self.processing_p50_us),
+            (Bottleneck::Queue, self.processing_p50_us.saturating_mul(self.queue_depth.into()) / 10),
+            (Bottleneck::NetworkSpread, self.one_way_p95_us.saturating_sub(self.one_way_p50_us)),
+            (Bottleneck::ProcessingSpread, self.processing_p95_us.saturating_sub(self.processing_p50_us)),
+        ];
+        others
+            .into_iter()
+            .fold((Bottleneck::Network, self.one_way_p50_us), |most, term| if term.1 > most.1 { term } else { most })
+    }
+
     /// `Z = one-way p50 + processing p50 x (1 + 0.1 x queue) + spread`, in microseconds; saturates.
     ///
     /// The spread of the sum is taken as the sum of the spreads: its exact value only when both delays are large together,

@@ -39,7 +39,7 @@ pub use anomaly::{
 };
 pub use find::{Order, Query};
 pub use history::{HISTORY_BYTES, HISTORY_STEP_US, History, Period, Resolution, Trend};
-pub use impedance::{DEGRADED_ABOVE_SCORE, HUMAN_HALF_US, Impedance, MACHINE_HALF_US, SCORE_MAX, score};
+pub use impedance::{Bottleneck, DEGRADED_ABOVE_SCORE, HUMAN_HALF_US, Impedance, MACHINE_HALF_US, SCORE_MAX, score};
 pub use mesh30k_ledger::types::Capabilities;
 pub use meter::{
     DRIFT_WINDOW, DriftWindow, Outcomes, RELIABILITY_PRIOR_FAILURES, RELIABILITY_PRIOR_SUCCESSES, reliability_ppm,

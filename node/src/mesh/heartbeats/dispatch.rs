@@ -56,6 +56,7 @@ const fn rule_of(message: &ControlMessage) -> &'static Rule {
         ControlMessage::Request(ControlRequest::News { .. }) => &access::CONTROL_NEWS,
         ControlMessage::Request(ControlRequest::Probe(_)) => &access::CONTROL_PROBE,
         ControlMessage::Request(ControlRequest::BreakerOrders(_)) => &access::CONTROL_BREAKERS,
+        ControlMessage::Request(ControlRequest::Figures { .. } | ControlRequest::Version) => &access::CONTROL_FIGURES,
         ControlMessage::Notice(_) | ControlMessage::Answer(_) => &access::CONTROL_NOTICE,
     }
 }
@@ -107,6 +108,10 @@ impl Dispatcher {
                         });
                         return;
                     }
+                    ControlRequest::Figures { sector, window } => {
+                        ControlAnswer::Figures(Box::new(self.sectors.books().excerpt(sector, received, window)))
+                    }
+                    ControlRequest::Version => ControlAnswer::Version(env!("CARGO_PKG_VERSION").to_owned()),
                 };
                 self.reply(reply, answer);
             }

@@ -309,6 +309,7 @@ impl TestNode {
             groups: groups.clone(),
             ledger: Arc::<TestLedger>::clone(ledger),
             reports: Arc::new(StaticReports::new(agents)),
+            books: crate::sectors::FigureBooks::default(),
             is_left_behind: Arc::new(move || told.load(Ordering::Relaxed)),
             metrics: Metrics::new().unwrap(),
         });

@@ -65,6 +65,8 @@ impl LeadMachine {
         counts.enrolled = counts.enrolled.saturating_add(1);
         tally.hedged = tally.hedged.saturating_add(u32::from(dispatch.standby.is_some()));
         tally.unhedged = tally.unhedged.saturating_add(u32::from(dispatch.unhedged));
+        tally.timed = tally.timed.saturating_add(u32::from(dispatch.was_foretold.is_some()));
+        tally.foretold = tally.foretold.saturating_add(u32::from(dispatch.was_foretold == Some(true)));
         let standby = dispatch.standby.as_ref().map(|s| (s.agent, &s.party));
         let parties = || std::iter::once((slot, &dispatch.primary)).chain(standby);
         let clock_of = |agent: AgentId| self.members.get(&agent).and_then(|m| m.clock.estimate(now));

@@ -10,6 +10,7 @@ use super::super::spec::class_index;
 use super::{LeadAction, LeadCounters, LeadMachine};
 use crate::clock::{MAX_OUTSIDE_US, outside_bracket_us};
 use crate::delay::kappa;
+use crate::figures::FORETOLD_WITHIN_US;
 use crate::time::{LocalTimeUs, MeshTimeUs};
 
 /// Why an agent's answer is refused.
@@ -119,9 +120,9 @@ impl LeadMachine {
         work_us: i64,
     ) {
         let p = self.params.lead_probability(self.params.hedge);
-        let Some(run) = self.runs.get(&event) else { return };
+        let Some(run) = self.runs.get_mut(&event) else { return };
         let kappa = kappa(run.weight_milli, 0);
-        let Some((dispatch, member)) = run.agents.get(&agent).zip(self.members.get_mut(&agent)) else { return };
+        let Some((dispatch, member)) = run.agents.get_mut(&agent).zip(self.members.get_mut(&agent)) else { return };
         let Some(sent_at) = dispatch.primary.sent_at else { return };
         let clock = member.clock.estimate(now);
         member.delay.record_delay(sent_at, received, clock.as_ref());
@@ -130,6 +131,7 @@ impl LeadMachine {
         member.delay.learn(work_us > dispatch.start_us, p);
         let Some(clock) = clock.filter(|_| dispatch.summary.warm) else { return };
         let way_us = clock.to_mesh(received).since_us(sent_at) as f64;
+        dispatch.was_foretold = Some((way_us + work_us - dispatch.summary.median_us).abs() <= FORETOLD_WITHIN_US);
         let (summary, index) = (&dispatch.summary, class_index(dispatch.class));
         if let (Some(delays), Some(works)) = (self.tails.get_mut(index), self.work_tails.get_mut(index)) {
             delays.record((way_us + work_us - summary.median_us) / summary.spread_us);

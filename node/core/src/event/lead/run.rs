@@ -65,6 +65,8 @@ pub(super) struct Dispatch {
     pub(super) conflict: Option<ConflictReport>,
     /// It was to have a standby and the budget had none.
     pub(super) unhedged: bool,
+    /// Whether its delay was near the median of `summary`, once that is known.
+    pub(super) was_foretold: Option<bool>,
     /// The agent is down or was never measured: it is not asked, another takes its place.
     pub(super) is_substituted: bool,
     /// The agent is down. Where nobody stands by it is asked all the same, and not waited for.
@@ -81,6 +83,7 @@ impl Dispatch {
             standby: None,
             conflict: None,
             unhedged: false,
+            was_foretold: None,
             is_substituted: false,
             is_down: member.is_down(),
         }

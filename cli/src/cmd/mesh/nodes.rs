@@ -1,0 +1,25 @@
+//! `mesh30k mesh nodes`.
+
+use anyhow::Result;
+
+use crate::output::{json, or_dash, table};
+use crate::session::Session;
+
+pub(super) fn run(session: &Session) -> Result<()> {
+    let nodes = session.client()?.nodes()?;
+    if session.wants_json() {
+        return json(&nodes);
+    }
+    let rows = nodes.iter().map(|row| {
+        vec![
+            row.node.to_string(),
+            row.reach().to_owned(),
+            or_dash(row.version.as_ref()),
+            row.region.to_string(),
+            or_dash(row.sector),
+            row.agents.to_string(),
+        ]
+    });
+    table(&["node", "reached", "version", "region", "sector", "agents"], &[0, 4, 5], rows.collect());
+    Ok(())
+}
