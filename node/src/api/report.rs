@@ -114,7 +114,7 @@ async fn slow(
 ) -> Result<Json<Vec<SlowRow>>, ApiError> {
     let mesh = &state.member()?.mesh;
     mesh.refresh().await;
-    let (now, mut rows) = (mesh.now(), Vec::new());
+    let (now, health, mut rows) = (mesh.now(), mesh.health().view(), Vec::new());
     for sector in sectors(mesh, params.sector)? {
         let view = mesh.sectors().view(sector);
         let wanted = view.iter().filter(|record| {
@@ -122,9 +122,9 @@ async fn slow(
                 && params.cluster.is_none_or(|cluster| cluster == record.cluster)
                 && params.agent.is_none_or(|agent| agent == record.agent)
         });
-        for record in wanted {
+        for record in wanted.filter(|record| !health.down.contains(&record.host)) {
             let is_routed_around = match view.state(record, now) {
-                AgentState::Active => false,
+                AgentState::Active => health.avoids(sector, record.host, record.agent),
                 AgentState::Degraded => true,
                 AgentState::Offline | AgentState::Quarantined | AgentState::Frozen => continue,
             };

@@ -40,6 +40,7 @@ impl SectorHandle {
                 self.books().retain(|sector| members::voters(&self.roster(), sector).contains(&self.me()));
                 self.save_figures().await;
                 let report = self.report(self.kept().into_iter().collect(), Window::Total).await;
+                report.total.rows.iter().for_each(|row| self.post().metrics().set_target_met(&row.label, row.met));
                 self.books().show(report.total);
                 pulse::sleep(SAVE_EVERY).await;
             }
@@ -60,7 +61,7 @@ impl SectorHandle {
         meters.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
             let meter = meters.entry(sector).or_insert_with(|| UptimeMeter::new(now));
-            let counts = meter.count(now, &Census::of(&self.view(sector), now));
+            let counts = meter.count(now, &Census::of(&self.view(sector), &self.health().view().down, now));
             self.books().write(sector, |book| book.add(now, &counts));
         }
     }

@@ -1,6 +1,6 @@
 //! Availability and the recovery of hosts, sampled from the registry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::NodeId;
 
@@ -21,20 +21,22 @@ pub struct Census {
 }
 
 impl Census {
-    /// By the registry. Frozen agents and seats that nobody is attached to are idle by somebody's will, and not counted.
+    /// By the registry, and by the hosts confirmed `down`, which is known sooner.
+    /// Frozen agents and seats that nobody is attached to are idle by somebody's will, and not counted.
     #[must_use]
-    pub fn of(view: &SectorView, now: TimeUs) -> Self {
+    pub fn of(view: &SectorView, down: &BTreeSet<NodeId>, now: TimeUs) -> Self {
         let mut agents = Share::default();
         for record in view.iter() {
             let is_vacant = record.capabilities.contains(Capabilities::ATTACHED) && record.name.is_none();
             let state = view.state(record, now);
             if !is_vacant && state != AgentState::Frozen {
-                let works = matches!(state, AgentState::Active | AgentState::Degraded);
+                let works = matches!(state, AgentState::Active | AgentState::Degraded) && !down.contains(&record.host);
                 agents = Share::new(agents.part.saturating_add(works.into()), agents.whole.saturating_add(1));
             }
         }
-        let hosts =
-            view.hosts().map(|(host, heard)| (host, (!heard.is_live(now)).then_some(heard.last_heartbeat.wall)));
+        let hosts = view.hosts().map(|(host, heard)| {
+            (host, (!heard.is_live(now) || down.contains(&host)).then_some(heard.last_heartbeat.wall))
+        });
         Self { agents, hosts: hosts.collect() }
     }
 }

@@ -112,6 +112,7 @@ pub struct Metrics {
     sync_chunks: IntCounterVec,
     tasks: IntCounterVec,
     leads: IntGaugeVec,
+    targets_met: IntGaugeVec,
 }
 
 impl Metrics {
@@ -183,6 +184,7 @@ impl Metrics {
             unresolved: gauges(r, "mesh30k_conflict_unresolved", "Open conflicts, and agents in quarantine.", "state")?,
             sync_chunks: counters(r, "mesh30k_sync_chunks_total", "Chunks asked for, by what came of it.", "outcome")?,
             tasks: counters(r, "mesh30k_task_runs_total", "Tasks by how they ended.", "outcome")?,
+            targets_met: gauges(r, "mesh30k_target_met", "1 where a key figure meets its target.", "figure")?,
             leads: gauges(r, "mesh30k_lead_roles", "Groups and clusters this node leads.", "role")?,
             registry,
         })
@@ -246,6 +248,14 @@ impl Metrics {
     }
 
     /// Sets how many groups or clusters this node leads; `role` is a constant of the program ("validator", "coordinator",
+    /// Notes the verdict on a key figure; without one it has no series.
+    pub fn set_target_met(&self, figure: &str, met: Option<bool>) {
+        match met {
+            Some(met) => self.targets_met.with_label_values(&[figure]).set(met.into()),
+            None => drop(self.targets_met.remove_label_values(&[figure])),
+        }
+    }
+
     /// "lead").
     pub fn set_leads(&self, role: &'static str, number: i64) {
         self.leads.with_label_values(&[role]).set(number);
