@@ -9,19 +9,22 @@ mod diagnosis;
 mod exit;
 mod fetch;
 mod files;
+mod help;
 mod joined;
 mod node_folder;
 mod output;
 mod payments;
 mod say;
+mod screen;
 mod session;
+mod signal;
 mod spreadsheet;
 mod units;
 mod when;
 
 use std::io::ErrorKind;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use exit::ExitCode;
 use session::{Session, SessionArgs};
@@ -31,8 +34,8 @@ use session::{Session, SessionArgs};
 #[command(
     name = "mesh30k",
     version,
-    after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage, 3 no node reachable, 4 refused by the node or the ledger,\n\
-                  5 a node broke down and can be started again.\n\
+    after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage, 3 no node reachable,\n\
+                  4 refused by the node or the ledger, 5 a node broke down and can be started again.\n\
                   Start here: `mesh30k testnet up` makes a local mesh and shows what it does."
 )]
 struct Cli {
@@ -44,9 +47,16 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make a node if there is none, join a network and run until Ctrl-C.
+    /// One screen: what is wrong, what to do, how things stand.
+    Status(cmd::status::Status),
+    /// Watch the mesh and this node, live.
+    Top(cmd::top::Top),
+    /// Why no work, unpaid, late, not ready, a vote not counted.
+    #[command(subcommand)]
+    Why(cmd::why::Why),
+    /// Make a node if there is none, join a network, run until Ctrl-C.
     Join(cmd::join::Join),
-    /// Find out what keeps this machine's node from working, and what to do.
+    /// What keeps this machine's node from working, and what to do.
     Doctor(cmd::doctor::Doctor),
     /// Watch, vote, freeze and start events in a browser.
     Dashboard(cmd::dashboard::Dashboard),
@@ -91,13 +101,13 @@ enum Command {
     /// Balances, payments, receipts.
     #[command(subcommand)]
     Ledger(cmd::ledger::Ledger),
-    /// Who used and paid what, which intensity holds, credits, emergencies.
+    /// Who used and paid what, intensities, credits, emergencies.
     #[command(subcommand)]
     Carbon(cmd::carbon::Carbon),
     /// Content and work at a fixed price, auctions, claims.
     #[command(subcommand)]
     Market(cmd::market::Market),
-    /// Contributions and what they are paid; what speaks for an account.
+    /// Contributions and their pay; what speaks for an account.
     #[command(subcommand)]
     Contribution(cmd::contribution::Contribution),
     /// The right to work at the voted price, lent, sold and set aside.
@@ -127,7 +137,8 @@ enum Command {
 }
 
 fn main() -> std::process::ExitCode {
-    let cli = match Cli::try_parse() {
+    let matches = help::grouped(Cli::command()).try_get_matches();
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
             return match error.print() {
@@ -152,6 +163,9 @@ fn main() -> std::process::ExitCode {
 
 fn run(command: Command, session: Session) -> anyhow::Result<()> {
     match command {
+        Command::Status(command) => command.run(&session),
+        Command::Top(command) => command.run(&session),
+        Command::Why(command) => command.run(&session),
         Command::Join(command) => command.run(&session),
         Command::Doctor(command) => command.run(&session),
         Command::Dashboard(command) => command.run(&session),
@@ -189,7 +203,6 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
 
     /// Every command with its full name, its long help and its subcommands' likewise.
     fn commands(command: &clap::Command, path: &str, found: &mut Vec<(String, String)>) {

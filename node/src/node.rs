@@ -172,6 +172,7 @@ impl Node {
             harness: harness.clone(),
             member: Arc::clone(&member),
             replay: agents::replay_note(&config.agents),
+            network_ends: config.network.ends(),
             grid: grid.clone(),
             registration_failure: Arc::default(),
             live: LiveDesk::new(stop.clone()),

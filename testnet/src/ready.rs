@@ -198,6 +198,7 @@ mod tests {
             duties: Vec::new(),
             key_figures: Default::default(),
             replay: String::new(),
+            troubles: Vec::new(),
             not_ready: not_ready.iter().map(|&reason| reason.to_owned()).collect(),
             warnings: Vec::new(),
             freezes: Vec::new(),

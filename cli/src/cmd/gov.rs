@@ -9,7 +9,7 @@ use mesh30k_api::proposals::BallotRow;
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::types::ProposalId;
+use mesh30k_ledger::types::{ProposalId, SpanMs};
 
 use crate::exit::UsageError;
 use crate::output::{json, line, or_dash, table};
@@ -194,10 +194,15 @@ fn parameters(session: &Session) -> Result<()> {
     if session.wants_json() {
         return json(&rows);
     }
-    let rows = rows
-        .into_iter()
-        .map(|row| vec![row.name, row.value.to_string(), row.min.to_string(), row.max.to_string()])
-        .collect();
-    table(&["parameter", "value", "least", "most"], &[1, 2, 3], rows);
+    let rows = rows.into_iter().map(|row| {
+        // The number is what a proposal names.
+        let is_span = row.name.ends_with("_ms");
+        let shown = |value: u64| {
+            if is_span && value >= 1_000 { format!("{value} ({})", SpanMs(value)) } else { value.to_string() }
+        };
+        let bound = |value: u64| if is_span { SpanMs(value).to_string() } else { value.to_string() };
+        vec![row.name, shown(row.value), bound(row.min), bound(row.max)]
+    });
+    table(&["parameter", "value", "least", "most"], &[1, 2, 3], rows.collect());
     Ok(())
 }

@@ -6,24 +6,18 @@ mod slow;
 use mesh30k_api::client::operations::{self, FindOrder};
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::mesh::{AgentRow, HistoryAnswer, MeshTree, StatisticsRow};
-use mesh30k_api::status::{DiskRow, DutyRow, DutyState, ProtocolRow};
 use mesh30k_core::registry::Extreme;
-use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId, TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
 
 use crate::output::{from_now, json, line, or_dash, table};
 use crate::session::Session;
-use crate::units::utc;
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 
 /// Look at the mesh.
 #[derive(Subcommand)]
 pub(crate) enum Mesh {
-    /// One screen: this node, the chain, the sectors.
-    #[command(after_help = "Example: mesh30k mesh status")]
-    Status,
     /// Sectors, their coordinators, clusters and leads.
     #[command(after_help = "Example: mesh30k mesh tree")]
     Tree {
@@ -159,7 +153,6 @@ impl Wanted {
 impl Mesh {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
-            Self::Status => status(session),
             Self::Tree { sector } => tree(session, sector),
             Self::Nodes => nodes::run(session),
             Self::Slow(slow) => slow.run(session),
@@ -300,71 +293,6 @@ fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, 
 /// Microseconds as milliseconds with one digit after the point.
 fn milliseconds(us: Option<u64>) -> String {
     us.map_or_else(|| "-".to_owned(), |us| format!("{}.{}", us / 1_000, us % 1_000 / 100))
-}
-
-fn status(session: &Session) -> Result<()> {
-    let client = session.client()?;
-    let status = client.status()?;
-    if session.wants_json() {
-        return json(&status);
-    }
-    let tree = client.mesh_tree()?;
-    let node = or_dash(status.node);
-    line(format!("node {node} ({}) on chain {}, {} peers", status.role, status.chain, status.peers));
-    line(format!(
-        "ledger: block {} final, {} ordered, leader node {}, {} transactions waiting",
-        status.final_height,
-        status.ordered_height,
-        or_dash(status.leader),
-        status.pool
-    ));
-    show_protocol(&status.protocol);
-    let DiskRow { state, free_bytes, total_bytes } = &status.disk;
-    line(format!("disk: {state}, {} MiB free of {}", free_bytes >> 20, total_bytes >> 20));
-    if let Some(reason) = &status.halted {
-        line(format!("HALTED: {reason}"));
-    }
-    let agents: usize = tree.sectors.iter().map(|sector| sector.agents).sum();
-    let active: usize = tree.sectors.iter().map(|sector| sector.active).sum();
-    line(format!(
-        "mesh: {} sectors, {agents} agents, {active} active; {} hosted here",
-        tree.sectors.len(),
-        status.hosted_agents
-    ));
-    status.duties.iter().for_each(|duty| line(duty_line(duty)));
-    if !status.replay.is_empty() {
-        line(format!("note: {}", status.replay));
-    }
-    status.freezes.iter().for_each(|freeze| line(frozen_line(freeze)));
-    status.warnings.iter().for_each(|warning| line(format!("warning: {warning}")));
-    for missing in &status.not_ready {
-        line(format!("not ready: {missing}"));
-    }
-    Ok(())
-}
-
-fn show_protocol(row: &ProtocolRow) {
-    let ProtocolRow { version, since, supported, pending } = row;
-    line(format!("protocol: version {version} since block {since}; this node runs up to {supported}"));
-    if let Some(PendingUpgrade { version, ready, missing, needed }) = pending {
-        let missing = missing.iter().map(|node| format!("node {node}")).reduce(|all, next| format!("{all}, {next}"));
-        let (ready, missing) = (ready.len(), or_dash(missing));
-        line(format!(
-            "upgrade: version {version} is voted; {ready} validators run it, {needed} must; not yet: {missing}"
-        ));
-    }
-}
-
-fn duty_line(row: &DutyRow) -> String {
-    let state = match row.state {
-        DutyState::Resting => "nothing to do",
-        DutyState::Waiting => "to be done",
-        DutyState::Done => "done",
-        DutyState::Unpaid => "NO MONEY for the fee",
-        DutyState::GivenUp => "GIVEN UP",
-    };
-    let last = row.last_done.map(|at| format!(", last {}", utc(at))).unwrap_or_default();
-    format!("duty: {} of {}: {state}{last} ({})", row.duty.as_str(), row.subject, row.note)
 }
 
 /// What stands still, until when and why.

@@ -8,7 +8,7 @@ use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_node::probe::{Miss, Probe};
 use mesh30k_runtime::disk::DiskState;
-use mesh30k_terminal::grouped;
+use mesh30k_terminal::{count, grouped};
 
 use super::facts::{Disk, Facts, Keys, Port, Process};
 use super::{Finding, State};
@@ -240,9 +240,4 @@ pub(crate) fn reachability(reachability: Reachability) -> Finding {
         ),
     };
     state.of("reachability", reason)
-}
-
-/// `1 agent`, `2 agents`.
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

@@ -7,12 +7,7 @@ use mesh30k_ledger::types::visible;
 
 use super::output::{self, Unread};
 use super::text::wrap;
-use super::{COLUMNS, table};
-
-const BOLD: &str = "1";
-const DIM: &str = "2";
-const GREEN: &str = "32";
-const RED: &str = "31";
+use super::{Tone, columns, table};
 
 /// Prints for people: to standard output, or to standard error when a program reads the former.
 #[derive(Debug)]
@@ -49,26 +44,28 @@ impl Console {
     /// Begins a part.
     pub fn heading(&self, title: &str) {
         self.line("");
-        self.put(&self.paint(BOLD, title));
+        self.put(&self.paint(Tone::Strong, title));
     }
 
     /// A paragraph.
     pub fn text(&self, text: &str) {
-        wrap(text, "  ", COLUMNS).iter().for_each(|line| self.line(line));
+        wrap(text, "  ", columns()).iter().for_each(|line| self.line(line));
     }
 
     /// A paragraph that stands back.
     pub fn note(&self, text: &str) {
-        wrap(text, "  ", COLUMNS).iter().for_each(|line| self.put(&self.paint(DIM, line)));
+        wrap(text, "  ", columns()).iter().for_each(|line| self.put(&self.paint(Tone::Dim, line)));
     }
 
     /// What held, or did not and why.
     pub fn verdict(&self, failures: &[String]) {
         if failures.is_empty() {
-            return self.put(&self.paint(GREEN, "  held"));
+            return self.put(&self.paint(Tone::Good, "  held"));
         }
         for failure in failures {
-            wrap(&format!("did not hold: {failure}"), "  ", COLUMNS).iter().for_each(|l| self.put(&self.paint(RED, l)));
+            wrap(&format!("did not hold: {failure}"), "  ", columns())
+                .iter()
+                .for_each(|l| self.put(&self.paint(Tone::Bad, l)));
         }
     }
 
@@ -76,7 +73,7 @@ impl Console {
     pub fn table(&self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
         for (index, line) in table(headings, right, rows).iter().enumerate() {
             let line = format!(" {line}");
-            self.put(&if index == 0 { self.paint(DIM, &line) } else { line });
+            self.put(&if index == 0 { self.paint(Tone::Dim, &line) } else { line });
         }
     }
 
@@ -110,8 +107,8 @@ impl Console {
         }
     }
 
-    fn paint(&self, code: &str, text: &str) -> String {
+    fn paint(&self, tone: Tone, text: &str) -> String {
         let text = visible(text);
-        if self.is_terminal { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.into_owned() }
+        if self.is_terminal { tone.paint(&text) } else { text.into_owned() }
     }
 }

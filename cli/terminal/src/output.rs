@@ -37,6 +37,18 @@ pub fn failure() -> Option<&'static io::Error> {
     FAILURE.get()
 }
 
+/// Columns that running text may take: [`COLUMNS`](crate::COLUMNS), or fewer on a narrower terminal.
+#[must_use]
+pub fn columns() -> usize {
+    terminal_columns().map_or(crate::COLUMNS, |columns| columns.min(crate::COLUMNS))
+}
+
+/// None when a file or a program takes the answer.
+pub(crate) fn terminal_columns() -> Option<usize> {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
+    (size.ws_col > 0).then_some(usize::from(size.ws_col))
+}
+
 /// Writes a line that holds nothing of others but what was made visible.
 pub(crate) fn put(line: &str, unread: Unread) {
     match writeln!(io::stdout(), "{line}") {

@@ -4,18 +4,73 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 use mesh30k_ledger::types::visible;
 
+use crate::line::{Line, Tone};
+use crate::output::terminal_columns;
+use crate::text::{width, wrap};
+
+/// A cell of up to so many columns is not broken: an amount with its unit, a date.
+const SHORT_CELL: usize = 23;
+/// Between two columns.
+const GAP: usize = 2;
+
 /// Lines of a table with these headings; columns named in `right` hold numbers. What a cell holds stays in its cell.
+///
+/// A file or a program gets a line a row. On a terminal that is too narrow for that, sentences and headings are wrapped; if that is not
+/// enough, each row becomes a few lines of headings with their values. Nothing is left out, and a hash stays whole where it fits a line.
 #[must_use]
 pub fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> Vec<String> {
+    fitted(headings, right, rows, terminal_columns().unwrap_or(usize::MAX))
+}
+
+fn fitted(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, columns: usize) -> Vec<String> {
+    rows.iter_mut().flatten().for_each(|cell| *cell = visible(cell).into_owned());
+    let Some(widths) = widths(headings, &rows, columns) else {
+        // As a table does, this leaves a column for those who set it in.
+        let records: Vec<Vec<Line>> = rows.iter().map(|row| record(headings, row, columns.saturating_sub(1))).collect();
+        return records.join(&Line::default()).iter().map(Line::to_string).collect();
+    };
+    let fit = |(column, cell): (usize, &str)| match widths.get(column) {
+        Some(&most) if width(cell) > most => wrap(cell, "", most).join("\n"),
+        _ => cell.to_owned(),
+    };
     let mut table = Table::new();
-    table.load_preset(NOTHING).set_header(headings.iter().copied());
-    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| visible(cell))));
+    table.load_preset(NOTHING).set_header(headings.iter().copied().enumerate().map(fit));
+    table.add_rows(rows.iter().map(|row| row.iter().map(String::as_str).enumerate().map(fit)));
     for index in right {
         if let Some(column) = table.column_mut(*index) {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
     table.to_string().lines().map(|line| line.trim_end().to_owned()).collect()
+}
+
+/// Narrows the widest column that can be, until all fit; none if they never do.
+fn widths(headings: &[&str], rows: &[Vec<String>], columns: usize) -> Option<Vec<usize>> {
+    let longest_word = |text: &str| text.split_whitespace().map(width).max().unwrap_or(0);
+    let bounds = headings.iter().enumerate().map(|(column, heading)| {
+        let cells = rows.iter().filter_map(|row| row.get(column));
+        cells.fold((width(heading).max(1), longest_word(heading).max(1)), |(wanted, least), cell| {
+            (wanted.max(width(cell)), least.max(longest_word(cell)).max(width(cell).min(SHORT_CELL)))
+        })
+    });
+    let mut bounds: Vec<(usize, usize)> = bounds.collect();
+    while bounds.iter().map(|(wanted, _)| wanted + GAP).sum::<usize>() > columns {
+        bounds.iter_mut().filter(|(wanted, least)| wanted > least).max()?.0 -= 1;
+    }
+    Some(bounds.into_iter().map(|(wanted, _)| wanted).collect())
+}
+
+/// One row as `heading: value`, as many a line as fit.
+fn record(headings: &[&str], row: &[String], columns: usize) -> Vec<Line> {
+    let mut lines: Vec<Line> = Vec::new();
+    for (heading, cell) in headings.iter().zip(row).filter(|(_, cell)| !cell.is_empty()) {
+        let field = if heading.is_empty() { cell.clone() } else { format!("{heading}: {cell}") };
+        match lines.pop_if(|line| line.width() + width(&field) + 3 <= columns) {
+            Some(line) => lines.push(line.and(Tone::Plain, format!("   {field}"))),
+            None => lines.extend(Tone::Plain.of(" ").paragraph(Tone::Plain, &field, columns)),
+        }
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -26,6 +81,20 @@ mod tests {
     fn columns_line_up_and_numbers_stand_right() {
         let rows = vec![vec!["A edge".to_owned(), "200".to_owned()], vec!["D gpu".to_owned(), "7".to_owned()]];
         assert_eq!(table(&["class", "agents"], &[1], rows), [" class   agents", " A edge     200", " D gpu        7"]);
+    }
+
+    #[test]
+    fn at_any_width_all_fits_and_nothing_is_lost() {
+        let (hash, title) = ("5f".repeat(32), "zig zag 字字字 ".repeat(9));
+        let rows = vec![vec![hash.clone(), "12.500000 FTNS".to_owned(), String::new(), title]; 2];
+        for columns in 20..250 {
+            let lines = fitted(&["escrow", "amount paid", "", "title"], &[1], rows.clone(), columns);
+            let shown = lines.join("\n");
+            assert!(lines.iter().all(|line| width(line) < columns), "{columns}:\n{shown}");
+            assert_eq!(shown.matches(['z', '字']).count(), 90, "{columns}:\n{shown}");
+            assert!(columns < 66 || shown.contains(&hash) && shown.contains("12.500000 FTNS"), "{columns}:\n{shown}");
+            assert_eq!(shown.contains("escrow:"), columns < 110, "{columns}:\n{shown}");
+        }
     }
 
     #[test]

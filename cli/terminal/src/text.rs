@@ -33,14 +33,25 @@ pub fn millis(us: u64) -> String {
     }
 }
 
-/// Lines of at most `columns` characters, each begun with `indent`; a longer word stands alone.
+/// `1 agent`, `1,200 agents`.
+#[must_use]
+pub fn count(number: usize, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(number as u64), if number == 1 { "" } else { "s" })
+}
+
+/// Columns that a text takes, rather too many: whole blocks of East Asian letters and of pictographs count twice.
+pub(crate) fn width(text: &str) -> usize {
+    let is_wide = |letter| matches!(letter, '\u{1100}'..='\u{115f}' | '\u{2300}'..='\u{23ff}' | '\u{25fd}'..);
+    text.chars().map(|letter| 1 + usize::from(is_wide(letter))).sum()
+}
+
+/// Lines of at most `columns` columns, each begun with `indent`; a longer word stands alone.
 #[must_use]
 pub fn wrap(text: &str, indent: &str, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();
     for word in text.split_whitespace() {
-        let width = indent.chars().count() + line.chars().count() + 1 + word.chars().count();
-        if !line.is_empty() && width > columns {
+        if !line.is_empty() && width(indent) + width(&line) + 1 + width(word) > columns {
             lines.push(format!("{indent}{line}"));
             line.clear();
         }

@@ -3,6 +3,7 @@
 pub mod carbon_book;
 pub mod councils;
 pub mod events;
+mod live;
 pub mod operations;
 mod paths;
 mod purchases;

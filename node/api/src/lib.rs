@@ -43,5 +43,7 @@ pub mod status;
 pub mod tasks;
 pub mod tokens;
 pub mod transactions;
+pub mod troubles;
 pub mod validators;
+pub mod why;
 pub mod work;

@@ -10,6 +10,7 @@ use crate::health::HealthReport;
 
 use crate::freezes::FreezeRow;
 use crate::report::KeyFigures;
+use crate::troubles::Trouble;
 
 /// `GET /v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -68,6 +69,9 @@ pub struct Status {
     pub key_figures: KeyFigures,
     /// How the delays of the hosted agents come about, in words; empty when nothing is replayed.
     pub replay: String,
+    /// All that is wrong with what to do, the worst first; empty when all is well.
+    #[serde(default)]
+    pub troubles: Vec<Trouble>,
     /// What is still missing before the node is ready; empty when ready.
     pub not_ready: Vec<String>,
     /// What somebody should look at although the node serves, such as hosts that are gone; one sentence each.

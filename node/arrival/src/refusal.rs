@@ -9,7 +9,7 @@ use mesh30k_core::wire::{MessageId, WireError};
 use mesh30k_ledger::codec::CodecError;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId, SpanMs};
 
 /// Why a message from another node was dropped. Nothing is answered.
 #[derive(Debug, thiserror::Error)]
@@ -97,13 +97,13 @@ pub enum EventError {
     #[error(transparent)]
     Event(InvalidEvent),
     /// Everything about it is over.
-    #[error("event expired {late_ms} ms ago")]
+    #[error("event expired {} ago", SpanMs(.late_ms.unsigned_abs()))]
     Expired { late_ms: i64 },
     /// T has passed.
-    #[error("event target is {past_ms} ms in the past")]
+    #[error("event target is {} in the past", SpanMs(.past_ms.unsigned_abs()))]
     InPast { past_ms: i64 },
     /// T is too far away to be held.
-    #[error("event target is {ahead_ms} ms ahead, at most {limit_ms} ms are accepted")]
+    #[error("event target is {} ahead, at most {} are accepted", SpanMs(.ahead_ms.unsigned_abs()), SpanMs(.limit_ms.unsigned_abs()))]
     TooFarAhead { ahead_ms: i64, limit_ms: i64 },
     /// T is nearer than the mesh needs.
     #[error(

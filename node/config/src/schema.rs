@@ -95,6 +95,7 @@ pub(super) const KEYS: &[Key] = &[
         "",
         "A block that the chain must have, from the network file; empty: none.",
     ),
+    key("network.ends_ms", Kind::Integer(0, i64::MAX), "0", "ms", "Its end in Unix time, from its file; 0: none."),
     key(
         "node.data_dir",
         Kind::Text,

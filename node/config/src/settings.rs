@@ -8,7 +8,7 @@ use std::str::FromStr;
 use mesh30k_consensus::storage::RocksMemory;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
-use mesh30k_ledger::types::AgentClass;
+use mesh30k_ledger::types::{AgentClass, TimeMs};
 use mesh30k_runtime::telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,8 @@ pub struct NetworkSettings {
     pub bootstrap: Vec<String>,
     /// Empty if none is known.
     checkpoint: String,
+    /// 0 if it has no end.
+    ends_ms: u64,
 }
 
 impl NetworkSettings {
@@ -57,6 +59,12 @@ impl NetworkSettings {
     #[must_use]
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         self.checkpoint.parse().ok()
+    }
+
+    /// When the operators give the network up.
+    #[must_use]
+    pub fn ends(&self) -> Option<TimeMs> {
+        (self.ends_ms > 0).then_some(TimeMs(self.ends_ms))
     }
 }
 

@@ -33,6 +33,8 @@ mod status;
 mod tasks;
 mod tokens;
 mod trade;
+mod troubles;
+mod why;
 mod words;
 mod work;
 

@@ -1,33 +1,41 @@
 //! Whether this node can serve, and what else somebody should look at.
 
+use mesh30k_api::troubles::TroubleKind as Kind;
 use mesh30k_arrival::WarmUp;
+use mesh30k_core::time::round_us;
+use mesh30k_ledger::features::governance::Office;
 use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, Uftns};
 use mesh30k_p2p::PeerId;
 
 use super::state::{ApiState, Member};
+use super::troubles::{Complaint, OwnAccount, Symptoms};
 
 impl ApiState {
     /// What keeps this node from serving, one sentence each. Hosts that are gone are no reason: a probe would take all others out of
     /// service, one after the other.
-    pub(super) fn not_ready(&self) -> Vec<String> {
-        let mut missing: Vec<String> =
-            self.ledger().halted().map(|reason| format!("the chain is halted: {reason}")).into_iter().collect();
-        missing.extend(self.ledger().outdated().map(|outdated| outdated.to_string()));
-        missing.extend(self.ledger().disk().refusal());
-        missing.extend(self.ledger().short_of_checkpoint());
-        if let Some(stalled) = self.ledger().stalled() {
-            missing.extend(self.unreached());
-            missing.push(stalled);
+    pub(super) fn not_ready(&self) -> Vec<Complaint> {
+        let ledger = self.ledger();
+        let mut missing = about(Kind::Behind, ledger.halted().map(|reason| format!("the chain is halted: {reason}")));
+        missing.extend(about(Kind::Upgrade, ledger.outdated().map(|outdated| outdated.to_string())));
+        missing.extend(about(Kind::Disk, ledger.disk().refusal()));
+        missing.extend(about(Kind::NotReady, ledger.short_of_checkpoint()));
+        if let Some(stalled) = ledger.stalled() {
+            missing.extend(about(Kind::Unreachable, self.unreached()));
+            missing.push((Kind::Behind, stalled));
         }
         match self.member() {
             Ok(member) => {
-                missing.extend(member.mesh.not_ready());
+                missing.extend(about(Kind::NotReady, member.mesh.not_ready()));
                 if !member.arrival.warm_up().was_formed {
-                    missing.extend(unformed(member));
+                    missing.extend(about(Kind::NotReady, unformed(member)));
                 }
             }
-            Err(_) if self.node().is_some() => missing.push("the node's parts are being started".to_owned()),
-            Err(_) => missing.push("this node is not registered on the ledger yet".to_owned()),
+            Err(_) if self.node().is_some() => {
+                missing.push((Kind::NotReady, "the node's parts are being started".to_owned()))
+            }
+            Err(_) => missing.push((Kind::NotReady, "this node is not registered on the ledger yet".to_owned())),
         }
         missing
     }
@@ -42,17 +50,44 @@ impl ApiState {
     }
 
     /// What is amiss and keeps this node from nothing, one sentence each.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        let mut warnings: Vec<String> = self.ledger().silent().into_iter().collect();
-        warnings.extend(self.ledger().missing_votes());
-        warnings.extend(self.ledger().upgrade_warning());
+    pub(super) fn warnings(&self) -> Vec<Complaint> {
+        let mut warnings = about(Kind::Validator, self.ledger().silent());
+        warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
+        warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
         let Ok(member) = self.member() else { return warnings };
-        warnings.extend(member.mesh.gone());
+        warnings.extend(about(Kind::Mesh, member.mesh.gone()));
         if member.arrival.warm_up().was_formed {
-            warnings.extend(unformed(member));
+            warnings.extend(about(Kind::Mesh, unformed(member)));
         }
         warnings
     }
+
+    pub(super) fn symptoms(&self) -> Symptoms {
+        let clock =
+            self.member().ok().map(|member| member.mesh.clock().reading()).filter(|clock| clock.bound_us.is_finite());
+        Symptoms {
+            not_ready: self.not_ready(),
+            warnings: self.warnings(),
+            clock_offset_us: clock.map_or(0, |clock| round_us(clock.offset_us)),
+            clock_bound_us: clock.map(|clock| round_us(clock.bound_us).unsigned_abs()),
+            account: self.account().and_then(|id| self.ledger().read(|state| own_account(state, id)).ok()),
+            network_ends: self.network_ends(),
+        }
+    }
+}
+
+fn about(kind: Kind, sentences: impl IntoIterator<Item = String>) -> Vec<Complaint> {
+    sentences.into_iter().map(|sentence| (kind, sentence)).collect()
+}
+
+fn own_account(state: &dyn StateRead, id: AccountId) -> Result<OwnAccount, StateError> {
+    let mut offices = Vec::new();
+    for office in [Office::Oracle, Office::Reviewer, Office::Guardian] {
+        offices.extend(query::office(state, office, &id)?.map(|term| (office, term.until)));
+    }
+    let balance = query::account(state, &id)?.unwrap_or_default().balance;
+    let funds = Uftns(balance.0.saturating_add(query::grant(state, &id)?.0));
+    Ok(OwnAccount { id, funds, locked_until: query::jail(state, &id)?.map(|jail| jail.until), offices })
 }
 
 /// What the mesh around a node lacks.

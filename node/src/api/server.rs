@@ -40,6 +40,7 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
 
 pub(super) fn routes() -> Routes {
     Routes::new()
+        .merge(super::why::routes())
         .merge(attached_routes())
         .merge(super::conflicts::routes())
         .merge(event_routes())
@@ -54,6 +55,7 @@ pub(super) fn routes() -> Routes {
         .get("/metrics", status::metrics, "Metrics, for Prometheus")
         .get("/v1/status", status::status, "One look at the node")
         .get("/v1/live", live::live, "The node as it changes")
+        .get("/v1/live/state", live::once, "One state of the live stream")
         .get("/v1/earnings", live::earnings, "What this node did and was paid in the last day")
         .get("/v1/mesh/tree", mesh::tree, "Sectors and clusters, and who leads them")
         .get("/v1/mesh/layout", mesh::layout, "Which agent is where")

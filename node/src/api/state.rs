@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use mesh30k_api::carbon::OwnIntensity;
-use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_p2p::Control;
 use mesh30k_runtime::clock;
@@ -57,6 +57,8 @@ pub struct ApiParts {
     pub member: Arc<OnceLock<Member>>,
     /// How the delays of the hosted agents come about, in words; empty when nothing is replayed.
     pub replay: String,
+    /// When the operators give the network up, by its file.
+    pub network_ends: Option<TimeMs>,
     /// What this node reads of its own grid, if it was told to.
     pub grid: Option<GridHandle>,
     /// Why the last try to register came to nothing.
@@ -106,6 +108,15 @@ impl ApiState {
 
     pub(super) fn replay(&self) -> &str {
         &self.0.replay
+    }
+
+    pub(super) fn network_ends(&self) -> Option<TimeMs> {
+        self.0.network_ends
+    }
+
+    /// This node's account, once it is registered.
+    pub(super) fn account(&self) -> Option<AccountId> {
+        Some(self.ledger().roster().nodes.get(&self.node()?)?.record.account)
     }
 
     /// What this node's own source says of its grid now.

@@ -18,6 +18,7 @@ use mesh30k_runtime::telemetry::CONTENT_TYPE;
 use super::gov::in_force;
 use super::problem::ApiError;
 use super::state::ApiState;
+use super::troubles::{Complaint, troubles};
 
 /// The process answers.
 pub(super) async fn health() -> &'static str {
@@ -26,11 +27,11 @@ pub(super) async fn health() -> &'static str {
 
 /// This node can serve, with what else is to be looked at; else 503 with what is missing.
 pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiError> {
-    let missing = state.not_ready();
+    let missing = sentences(&state.not_ready());
     if !missing.is_empty() {
         return Err(ApiError::unavailable(missing.join("; ")));
     }
-    let warnings = state.warnings().into_iter().map(|warning| format!("warning: {warning}\n"));
+    let warnings = state.warnings().into_iter().map(|(_, warning)| format!("warning: {warning}\n"));
     Ok(iter::once("ready\n".to_owned()).chain(warnings).collect())
 }
 
@@ -50,7 +51,8 @@ pub(super) fn look(state: &ApiState) -> Status {
     let context = ledger.context();
     let node = state.node();
     let (disk, DiskReading { free_bytes, total_bytes }) = ledger.disk().seen();
-    Status {
+    let symptoms = state.symptoms();
+    let status = Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         chain: context.chain.to_string(),
         genesis: context.genesis,
@@ -76,12 +78,18 @@ pub(super) fn look(state: &ApiState) -> Status {
         duties: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
         key_figures: state.member().map(|member| member.mesh.sectors().books().shown()).unwrap_or_default(),
         replay: state.replay().to_owned(),
-        not_ready: state.not_ready(),
-        warnings: state.warnings(),
+        troubles: Vec::new(),
+        not_ready: sentences(&symptoms.not_ready),
+        warnings: sentences(&symptoms.warnings),
         // Before the node is registered, or when state can't be read, other fields say why.
         freezes: in_force(state).unwrap_or_default(),
         peak_rss_kib: peak_rss_kib(),
-    }
+    };
+    Status { troubles: troubles(&status, &symptoms), ..status }
+}
+
+fn sentences(complaints: &[Complaint]) -> Vec<String> {
+    complaints.iter().map(|(_, sentence)| sentence.clone()).collect()
 }
 
 fn reachability(state: &ApiState) -> Reachability {

@@ -64,6 +64,11 @@ impl ReceiptBook {
         done.map(|(_, part)| part.receipt).collect()
     }
 
+    /// Escrow and part of all that is remembered, the newest first.
+    pub(super) fn parts(&self) -> Vec<(EscrowId, u32)> {
+        self.order.iter().rev().map(|work| (work.escrow, work.part)).collect()
+    }
+
     /// The parts of an escrow that are remembered, in rising order, each once.
     pub(super) fn parts_of(&self, escrow: &EscrowId) -> Vec<u32> {
         let mut parts: Vec<u32> =

@@ -171,6 +171,18 @@ impl TaskHandle {
         Ok(Some((record, parts)))
     }
 
+    /// Escrow and part of the work last done on this node, the newest first.
+    #[must_use]
+    pub fn done_here(&self) -> Vec<(EscrowId, u32)> {
+        self.dispatcher.host.book().parts()
+    }
+
+    /// Whether this node takes tasks.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        self.dispatcher.host.is_enabled
+    }
+
     /// The receipts of an escrow's parts that this node remembers, as host or as the requester's node, in order of part: with its
     /// own a host claims a part that its requester does not pay.
     #[must_use]

@@ -279,7 +279,7 @@ impl Host {
         receipts.into_iter().map(|receipt| self.signed(receipt.report).unwrap_or(receipt)).collect()
     }
 
-    fn book(&self) -> MutexGuard<'_, ReceiptBook> {
+    pub(super) fn book(&self) -> MutexGuard<'_, ReceiptBook> {
         self.done.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

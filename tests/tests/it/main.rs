@@ -21,5 +21,6 @@ mod netns;
 mod operations;
 mod page;
 mod strangers;
+mod terminal;
 mod trade;
 mod words;

@@ -233,8 +233,8 @@ fn mistakes(setup: &Setup) {
 
 fn frozen_parts_are_shown(setup: &Setup) {
     setup.says(&["freeze", "--scope", "cluster:0-0", "--reason", "drill", "--minutes", "5"]);
-    for words in [["mesh", "status"], ["mesh", "tree"]] {
-        let shown = setup.says(&words);
+    for words in [&["status"][..], &["mesh", "tree"]] {
+        let shown = setup.says(words);
         assert!(shown.contains("FROZEN") && shown.contains(" UTC"), "{shown}");
     }
     setup.says(&["thaw", "--scope", "cluster:0-0", "--reason", "drill over"]);

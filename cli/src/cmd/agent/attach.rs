@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use mesh30k_api::client::ApiClient;
 use mesh30k_core::attached::{AgentName, NAME_BYTES_MAX, Skill};
 use mesh30k_core::registry::EnergySource;
 use mesh30k_ledger::types::{SpanMs, Uftns};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::attempt::Door;
 use super::model::{Model, short_name};
@@ -118,7 +117,7 @@ impl Attach {
         });
         // The first end counts.
         let (end, ends) = sync_channel(1);
-        on_signal(end.clone())?;
+        crate::signal::on_signal(end.clone(), End::Signal)?;
         let shared = (session.clone(), owner.clone(), Arc::clone(&server), end.clone());
         thread::spawn(move || {
             let (session, owner, server, end) = shared;
@@ -188,20 +187,4 @@ impl Attach {
             line(format!("  mesh30k task run {name} --text \"...\" --key {key}"));
         })
     }
-}
-
-fn on_signal(end: SyncSender<End>) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listen = |kind| runtime.block_on(async { signal(kind) });
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-    thread::spawn(move || {
-        runtime.block_on(async {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-        });
-        drop(end.try_send(End::Signal));
-    });
-    Ok(())
 }

@@ -39,7 +39,7 @@ pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
         }
         thread::sleep(LOOK_EVERY);
     }
-    note("The mesh does not list it as active yet; see `mesh30k mesh status`.");
+    note("The mesh does not list it as active yet; see `mesh30k status`.");
     Ok(())
 }
 

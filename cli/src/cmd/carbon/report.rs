@@ -6,7 +6,7 @@ use mesh30k_api::client::carbon_book::CarbonBook;
 use mesh30k_ledger::features::carbon::{FundCheck, Use, UseKey};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_terminal::{COLUMNS, bar, grouped, percent, table, wrap};
+use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
 
 use crate::units::{carbon, energy, ftns, hour, intensity, utc};
 
@@ -155,7 +155,7 @@ pub(crate) fn part_lines(book: &CarbonBook) -> Vec<String> {
             ftns(total.total_uftns)
         ),
         "",
-        COLUMNS,
+        columns(),
     ));
     if total.avoided_ug > 0 {
         lines.push(format!("On-site and contracted renewable energy avoided {} CO2e.", carbon(total.avoided_ug)));
@@ -181,7 +181,7 @@ pub(crate) fn part_lines(book: &CarbonBook) -> Vec<String> {
              what its hardware cost to make, so this is a lower bound."
         );
         lines.push(String::new());
-        lines.extend(wrap(&text, "", COLUMNS));
+        lines.extend(wrap(&text, "", columns()));
     }
     lines
 }

@@ -78,7 +78,7 @@ impl Watched {
     fn row(&self) -> Result<DutyRow> {
         let status = self.0.status()?;
         let row = status.duties.into_iter().find(|row| row.duty == Duty::Keys);
-        row.context("the node is still starting; try again when `mesh30k mesh status` shows its duties")
+        row.context("the node is still starting; try again when `mesh30k status` shows its duties")
     }
 
     fn wait_for(&self, generation: u32) -> Result<()> {
@@ -99,6 +99,6 @@ impl Watched {
                 DutyState::Resting | DutyState::Waiting | DutyState::Done => thread::sleep(LOOK_PAUSE),
             }
         }
-        bail!("not all new keys are on the ledger yet; the node goes on by itself, see `mesh30k mesh status`")
+        bail!("not all new keys are on the ledger yet; the node goes on by itself, see `mesh30k status`")
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mesh30k_terminal::{COLUMNS, grouped, wrap};
+use mesh30k_terminal::{columns, grouped, wrap};
 use mesh30k_testnet::replay::{self, ReplayOptions, ReplaySummary};
 
 use crate::cmd::carbon::report;
@@ -55,7 +55,7 @@ impl Replay {
 }
 
 fn text(text: &str) {
-    wrap(text, "", COLUMNS).iter().for_each(line);
+    wrap(text, "", columns()).iter().for_each(line);
 }
 
 fn show(summary: &ReplaySummary) {

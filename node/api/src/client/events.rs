@@ -11,7 +11,7 @@ use mesh30k_core::registry::Capabilities;
 use mesh30k_core::time::MeshTimeUs;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::{AgentClass, AgentId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentClass, AgentId, Scope, SectorId, SpanMs};
 
 use crate::client::wallet::Wallet;
 use crate::client::{ApiClient, ClientError};
@@ -54,8 +54,8 @@ pub enum EventsError {
         predicted_hit_ppm: u32,
     },
     /// No summary in time.
-    #[error("event {id} has no summary {waited_ms} ms after T; ask again with `mesh30k event show {id}`")]
-    NoSummary { id: EventId, waited_ms: u128 },
+    #[error("event {id} has no summary {} after T; ask again with `mesh30k event show {id}`", SpanMs(*.waited_ms))]
+    NoSummary { id: EventId, waited_ms: u64 },
     /// The node that was to sum it up does not answer any more, or has begun anew.
     #[error(
         "event {id} was started, and the node that was to report on it is gone: {source}; the agents that know of it act at T all the \
@@ -296,7 +296,7 @@ pub fn wait(client: &ApiClient, started: &Started, timeout: Duration) -> Result<
     loop {
         let left_us = end_us.saturating_sub(wall_us());
         if left_us <= 0 {
-            return Err(EventsError::NoSummary { id: started.id, waited_ms: timeout.as_millis() });
+            return Err(EventsError::NoSummary { id: started.id, waited_ms: timeout.as_millis() as u64 });
         }
         let step = WAIT_STEP.min(Duration::from_micros(left_us.unsigned_abs()));
         let path = format!("/v1/events/{}?wait_ms={}", started.id, step.as_millis());

@@ -9,7 +9,7 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, ChainId, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, ChainId, SpanMs, TimeMs, TxId, Uftns};
 
 use crate::accounts::AccountRow;
 use crate::client::{ApiClient, ClientError};
@@ -36,7 +36,7 @@ pub enum WalletError {
     #[error("transaction {id} was rejected: {reason}")]
     Rejected { id: TxId, reason: String },
     /// Not final in time; it may still become so.
-    #[error("transaction {id} is {status}, not final, after {waited_ms} ms; ask again with `mesh30k ledger show {id}`")]
+    #[error("transaction {id} is {status}, not final, after {}; ask again with `mesh30k ledger show {id}`", SpanMs(*.waited_ms))]
     NotFinal { id: TxId, status: String, waited_ms: u64 },
 }
 

@@ -125,7 +125,12 @@ impl NetworkFile {
     #[must_use]
     pub fn settings(&self) -> Vec<(&'static str, Value)> {
         let checkpoint = self.description.checkpoint.map(|checkpoint| checkpoint.to_string()).unwrap_or_default();
-        vec![("network.bootstrap", Value::List(self.bootstrap())), ("network.checkpoint", Value::Text(checkpoint))]
+        let ends_ms = self.description().ends.and_then(|ends| i64::try_from(ends.0).ok()).unwrap_or(0);
+        vec![
+            ("network.ends_ms", Value::Integer(ends_ms)),
+            ("network.bootstrap", Value::List(self.bootstrap())),
+            ("network.checkpoint", Value::Text(checkpoint)),
+        ]
     }
 
     /// What people compare: 160 bits of the genesis hash, in groups. It is the same for all editions, and fixes who signs them.

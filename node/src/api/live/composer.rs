@@ -129,9 +129,7 @@ pub(super) fn events(member: &Member) -> Vec<EventReport> {
 }
 
 fn own_account(state: &ApiState) -> Option<AccountRow> {
-    let roster = state.ledger().roster();
-    let account = roster.nodes.get(&state.node()?)?.record.account;
-    ledger::account_row(state, &account).ok()
+    ledger::account_row(state, &state.account()?).ok()
 }
 
 fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -> Known {

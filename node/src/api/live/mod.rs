@@ -15,6 +15,7 @@ use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::stream;
 use mesh30k_api::earnings::Earnings;
+use mesh30k_api::live::LiveState;
 use mesh30k_core::time::TimeUs;
 use serde::Serialize;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
@@ -140,6 +141,12 @@ pub(super) async fn live(State(state): State<ApiState>) -> Result<UseApi<Respons
 pub(super) async fn earnings(State(state): State<ApiState>) -> Result<Json<Earnings>, ApiError> {
     let earnings = state.live().0.earnings.read(state.ledger(), state.node(), REQUEST_BUDGET).await?;
     earnings.map(Json).ok_or_else(|| ApiError::unavailable("this node is not registered yet; see /readyz"))
+}
+
+/// One `state` of the stream, for whoever looks only once.
+pub(super) async fn once(State(state): State<ApiState>) -> Json<LiveState> {
+    let earnings = earnings(State(state.clone())).await.ok().map(|answer| answer.0);
+    Json(LiveState { earnings, ..Composer::default().state(&state) })
 }
 
 /// Composes for as long as somebody watches, until stopped.

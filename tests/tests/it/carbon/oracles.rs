@@ -52,10 +52,10 @@ fn oracles_report_their_grids_by_themselves_once_and_only_if_they_are_to() {
     said.sort_unstable();
     assert_eq!(said, [700_500, 702_000, 710_000], "each what it measured, and the fourth nothing");
     let shown = wait_until("the duty done", REPORTED_MAX, || {
-        let shown = shell.run(&["mesh", "status"]).stdout;
-        if shown.contains("duty: intensity of ZA: done, last ") { Ok(shown) } else { Err(shown) }
+        let shown = shell.run(&["status"]).stdout;
+        if shown.contains("intensity of ZA: done, last ") { Ok(shown) } else { Err(shown) }
     });
-    assert!(shown.contains("duty: anchor of sector 0: "), "the first node is one of its voters: {shown}");
+    assert!(shown.contains("anchor of sector 0: "), "the first node is one of its voters: {shown}");
     let metrics = mesh.api(1).text("/metrics").unwrap();
     assert!(metrics.contains("mesh30k_duties_submitted_total{duty=\"intensity\"} 1"), "{metrics}");
 }

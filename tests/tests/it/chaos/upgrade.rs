@@ -11,7 +11,7 @@ use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::ProposalId;
 use mesh30k_testnet::layout::OPERATOR;
-use mesh30k_tests::cli::Shell;
+use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::history::Acknowledged;
 use mesh30k_tests::load::Load;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
@@ -101,7 +101,7 @@ fn has_stopped_and_says_why(mesh: &TestMesh, number: u32) {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path()).with("MESH30K_API", &mesh.node(number).api_url());
     for said in [
-        shell.run(&["mesh", "status"]).stdout,
+        unwrapped(&shell.run(&["status"]).stdout).to_lowercase(),
         mesh.api(number).text("/readyz").unwrap_err().to_string(),
         mesh.wallet(OPERATOR, number).execute(proposal(), RETURN_MAX).unwrap_err().to_string(),
     ] {

@@ -38,9 +38,12 @@ fn every_command_shows_an_example() {
     assert!(without.is_empty(), "without an example: {without:?}");
 }
 
-/// Names under `Commands:` in a help text, without `help` itself.
+/// Names of the commands in a help text, without `help` itself.
 fn subcommands(help: &str) -> Vec<String> {
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let lines = help
+        .lines()
+        .skip_while(|line| !line.starts_with("Usage:"))
+        .take_while(|line| !["Arguments:", "Options:"].contains(line));
     // A wrapped description is indented deeper than a name.
     let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     names.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help").map(str::to_owned).collect()

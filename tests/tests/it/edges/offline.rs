@@ -35,7 +35,7 @@ fn wrong_usage_ends_with_2() {
     says(&shell.run(&["mesh", "agents", "--class", "Z"]), 2, &["Z"]);
     says(&shell.run(&["testnet", "up", "--nodes", "many"]), 2, &["many"]);
     // Understood, but nobody to ask.
-    says(&shell.run(&["mesh", "status"]), 2, &["testnet up", "--api"]);
+    says(&shell.run(&["status"]), 2, &["testnet up", "--api"]);
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_node_that_does_not_answer_ends_with_3() {
     // Taken and released: nobody else gets it so soon.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let api = format!("http://127.0.0.1:{port}");
-    let answer = Shell::new(home.path()).run(&["mesh", "status", "--api", &api]);
+    let answer = Shell::new(home.path()).run(&["status", "--api", &api]);
     says(&answer, 3, &[&api, "testnet up"]);
 }
 

@@ -35,7 +35,7 @@ fn a_newcomer_that_is_killed_at_each_step_joins_once_and_is_found_by_other_comma
     says(&shell.run(&["doctor"]), 0, &["ok bootstrap 2 of 2", "ok clock", "ok ledger", "ok registration"]);
 
     says(&node.interrupt(), 0, &["Stopped."]);
-    says(&shell.run(&["mesh", "status"]), 3, &["does not run", "mesh30k join"]);
+    says(&shell.run(&["status"]), 3, &["does not run", "mesh30k join"]);
     says(&shell.run(&["doctor"]), 1, &["ok bootstrap", "ok clock", "FAIL node it does not run"]);
 }
 

@@ -1,0 +1,125 @@
+//! `mesh30k top`: the live stream in a terminal. This file holds the terminal and the connection; `app` decides and `views` draws.
+
+mod app;
+mod histogram;
+mod map;
+#[cfg(test)]
+mod tests;
+mod views;
+
+use std::io::{self, IsTerminal as _};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
+use std::{iter, thread};
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use mesh30k_api::client::{ApiClient, ClientError};
+use mesh30k_api::live::LiveMessage;
+use mesh30k_api::mesh::MeshLayout;
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_terminal::{Line, Tone};
+use ratatui::DefaultTerminal;
+use ratatui::crossterm::event::{self, Event};
+use ratatui::style::Style;
+use ratatui::text::{self, Span, Text};
+
+use self::app::{App, Input};
+use crate::exit::UsageError;
+use crate::session::Session;
+use crate::signal::on_signal;
+
+/// Inputs that wait. While the terminal takes nothing the stream is not read, and the node skips states.
+const INPUTS_MAX: usize = 16;
+/// Without input the screen is drawn this often, and a node that is gone is tried.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Watch the mesh and this node, live.
+#[derive(Args)]
+#[command(after_help = "Example: mesh30k top\n\nKeys: 1 to 5 or Tab choose a view, arrows and pages scroll, q leaves.")]
+pub(crate) struct Top {}
+
+impl Top {
+    pub(crate) fn run(self, session: &Session) -> Result<()> {
+        if session.wants_json() || !io::stdout().is_terminal() {
+            return Err(UsageError("top draws on a terminal; for text or JSON use `mesh30k status`".into()).into());
+        }
+        let client = session.client()?;
+        let (news, inputs) = sync_channel(INPUTS_MAX);
+        on_signal(news.clone(), Input::Quit)?;
+        // A panic restores the terminal, too.
+        let mut terminal = ratatui::try_init().context("taking over the terminal")?;
+        let keys = news.clone();
+        thread::spawn(move || read_keys(&keys));
+        thread::spawn(move || follow(&client, &news));
+        let shown = show(&mut terminal, &inputs);
+        shown.and(ratatui::try_restore()).context("drawing on the terminal")
+    }
+}
+
+fn show(terminal: &mut DefaultTerminal, inputs: &Receiver<Input>) -> io::Result<()> {
+    let mut app = App::default();
+    loop {
+        terminal.draw(|frame| {
+            let area = frame.area();
+            let lines = app.screen(area.width.into(), area.height.into(), monotonic().0);
+            frame.render_widget(lines.iter().map(styled).collect::<Text<'_>>(), area);
+        })?;
+        for input in inputs.recv_timeout(TICK).into_iter().chain(inputs.try_iter().take(INPUTS_MAX)) {
+            if app.take(input, monotonic().0).is_break() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn styled(line: &Line) -> text::Line<'_> {
+    let style = |tone| match tone {
+        Tone::Plain => Style::new(),
+        Tone::Strong => Style::new().bold(),
+        Tone::Dim => Style::new().dim(),
+        Tone::Good => Style::new().green(),
+        Tone::Warn => Style::new().yellow(),
+        Tone::Bad => Style::new().red().bold(),
+        Tone::Calm => Style::new().cyan(),
+    };
+    line.pieces().iter().map(|(tone, text)| Span::styled(text.as_str(), style(*tone))).collect()
+}
+
+fn read_keys(inputs: &SyncSender<Input>) {
+    let input = |event: Event| event.as_key_press_event().map_or(Input::Resized, Input::Key);
+    let mut all = iter::from_fn(|| event::read().ok()).map(input).chain([Input::Quit]);
+    // Fails when the screen has ended.
+    let _ = all.try_for_each(|input| inputs.send(input).ok());
+}
+
+/// For as long as the process runs: a node that is gone may come back.
+fn follow(client: &ApiClient, inputs: &SyncSender<Input>) {
+    let tell = |input| drop(inputs.send(input));
+    loop {
+        if let Err(error) = listen(client, tell) {
+            tell(Input::Lost(error));
+        }
+        thread::sleep(TICK);
+    }
+}
+
+fn listen(client: &ApiClient, tell: impl Fn(Input)) -> Result<(), ClientError> {
+    let mut layout = MeshLayout::default();
+    for message in client.live()? {
+        match message? {
+            LiveMessage::State(state) => tell(Input::State(state)),
+            LiveMessage::Events(events) => tell(Input::Events(events)),
+            LiveMessage::Mesh(mesh) => {
+                if mesh.layout != layout.version {
+                    layout = client.get("/v1/mesh/layout")?;
+                }
+                // Else the layout has changed once more, and its cells are on their way.
+                if mesh.layout == layout.version {
+                    tell(Input::Map(map::Map::new(&layout, &mesh)));
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! When agents acted, as columns around T. The scale is the same for all events, so that they can be compared at a glance.
+
+use mesh30k_api::events::EventReport;
+use mesh30k_terminal::{Line, Tone, grouped};
+
+use crate::screen::label;
+
+/// Between the columns, microseconds after T; each is an edge of the node's own counts.
+const EDGES_US: [i64; 6] = [-10_000, -2_000, 2_000, 10_000, 50_000, 250_000];
+/// The last holds those who never acted.
+const BINS: [(&str, Tone); EDGES_US.len() + 2] = [
+    ("earlier", Tone::Warn),
+    ("-10..-2", Tone::Good),
+    ("T ±2", Tone::Good),
+    ("2..10", Tone::Good),
+    ("10..50", Tone::Warn),
+    ("50..250", Tone::Warn),
+    ("later", Tone::Warn),
+    ("never", Tone::Bad),
+];
+const BIN_COLUMNS: usize = 8;
+const EIGHTHS: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
+
+/// `height` lines of columns with their counts on top, and the axis; nothing where that has no room.
+pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> Vec<Line> {
+    let axis = BINS
+        .iter()
+        .fold(label(Tone::Dim, "      ms"), |line, (name, _)| line.and(Tone::Dim, format!("{name:^BIN_COLUMNS$}")));
+    if axis.width() > columns {
+        return Vec::new();
+    }
+    let counts = counts(event);
+    let most = counts.into_iter().fold(1, u64::max);
+    let row = |row: u64| {
+        counts.iter().zip(BINS).fold(label(Tone::Dim, ""), |line, (agents, (_, tone))| {
+            let eighths = agents.saturating_mul(8 * height.saturating_sub(1) as u64).div_ceil(most);
+            if *agents > 0 && row == eighths.div_ceil(8) {
+                return line.and(Tone::Plain, format!("{:^BIN_COLUMNS$}", grouped(*agents)));
+            }
+            line.and(
+                tone,
+                format!("{} ", EIGHTHS[eighths.saturating_sub(row * 8).min(8) as usize].repeat(BIN_COLUMNS - 1)),
+            )
+        })
+    };
+    (0..height as u64).rev().map(row).chain([axis]).collect()
+}
+
+fn counts(event: &EventReport) -> [u64; BINS.len()] {
+    let (mut counts, mut never) = ([0_u64; BINS.len()], event.enrolled);
+    for row in &event.errors {
+        let bin = row.from_us.map_or(0, |from_us| EDGES_US.partition_point(|edge| *edge <= from_us));
+        counts[bin] = counts[bin].saturating_add(row.count);
+        never = never.saturating_sub(row.count);
+    }
+    counts[BINS.len() - 1] = never;
+    counts
+}

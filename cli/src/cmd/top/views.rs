@@ -1,0 +1,81 @@
+//! The views of `top`, each as lines.
+
+use mesh30k_terminal::{Line, Tone};
+
+use super::histogram::histogram;
+use super::map::Map;
+use crate::screen::{self, Summary, Topic, label};
+
+type View = fn(&Canvas<'_>) -> Vec<Line>;
+
+/// In the order of their keys.
+pub(super) const VIEWS: [(&str, View); 5] =
+    [("overview", overview), ("status", status), ("agents", agents), ("events", events), ("changes", changes)];
+/// Troubles that the overview has room for.
+const TROUBLES_SHOWN: usize = 2;
+
+/// What there is to show, and the room for it.
+pub(super) struct Canvas<'a> {
+    pub(super) summary: Summary<'a>,
+    pub(super) map: Option<&'a Map>,
+    pub(super) columns: usize,
+    pub(super) rows: usize,
+}
+
+fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
+    let Canvas { summary, map, columns, rows } = canvas;
+    let troubles = &summary.state.status.troubles;
+    let mut wrong: Vec<Line> =
+        troubles.iter().take(TROUBLES_SHOWN).flat_map(|one| screen::complaint(one, *columns)).collect();
+    if !troubles.is_empty() {
+        let more = troubles.len().saturating_sub(TROUBLES_SHOWN);
+        let more = if more > 0 { format!("{more} more, and ") } else { String::new() };
+        wrong.push(label(Tone::Dim, "").and(Tone::Dim, format!("Press 2 for {more}what to do.")));
+    }
+    let facts =
+        summary.of(&[Topic::Health, Topic::Targets, Topic::Ledger, Topic::Earned, Topic::Votes, Topic::Note], *columns);
+    // Three empty lines, two headings and an axis; the rest is shared by the two drawings.
+    let room = rows.saturating_sub(wrong.len() + facts.len() + 6);
+    let event = last_event(canvas, (room / 2).clamp(2, 8));
+    let sectors = (room + 2).saturating_sub(event.len()).max(3);
+    let mesh = map.map_or_else(|| summary.of(&[Topic::Mesh], *columns), |map| map.sectors(*columns, sectors));
+    [wrong, mesh, event, facts].join(&Line::default())
+}
+
+fn status(Canvas { summary, columns, .. }: &Canvas<'_>) -> Vec<Line> {
+    [screen::troubles(&summary.state.status.troubles, *columns), summary.lines(*columns)].join(&Line::default())
+}
+
+fn agents(Canvas { summary, map, columns, .. }: &Canvas<'_>) -> Vec<Line> {
+    [Vec::new(), map.map_or_else(|| summary.of(&[Topic::Mesh], *columns), Map::clusters)].join(&Line::default())
+}
+
+fn events(canvas: &Canvas<'_>) -> Vec<Line> {
+    let Canvas { summary, columns, rows, .. } = canvas;
+    let list = summary.events.iter().flat_map(|event| {
+        let told = label(Tone::Dim, "").paragraph(Tone::Plain, &summary.event(event), *columns);
+        told.into_iter().chain([label(Tone::Dim, "").and(Tone::Dim, format!("$ mesh30k why late {}", event.event))])
+    });
+    [Vec::new(), last_event(canvas, rows / 3), list.collect()].join(&Line::default())
+}
+
+fn changes(Canvas { summary, columns, .. }: &Canvas<'_>) -> Vec<Line> {
+    let list = summary.state.journal.iter().flat_map(|change| {
+        let head = if change.is_warning { label(Tone::Warn, "warn") } else { label(Tone::Dim, "info") };
+        head.paragraph(Tone::Plain, &summary.change(change), *columns)
+    });
+    let older =
+        Line::default().paragraph(Tone::Dim, "The newest changes of state; `mesh30k journal` has more.", *columns);
+    [Vec::new(), older, list.collect()].join(&Line::default())
+}
+
+fn last_event(Canvas { summary, columns, .. }: &Canvas<'_>, height: usize) -> Vec<Line> {
+    match summary.last_event() {
+        Some(event) => [summary.of(&[Topic::Event], *columns), histogram(event, *columns, height)].concat(),
+        None => label(Tone::Dim, "event").paragraph(
+            Tone::Plain,
+            "none from this node yet; try `mesh30k event cascade`",
+            *columns,
+        ),
+    }
+}

@@ -1,0 +1,48 @@
+//! `mesh30k --help` by what somebody wants to do; clap itself has one heading for all commands.
+
+use clap::Command;
+
+const GROUPS: [(&str, &[&str]); 6] = [
+    ("Take part", &["join", "testnet", "node", "key", "network", "update"]),
+    ("See how it goes", &["status", "top", "dashboard", "why", "doctor", "say", "mesh", "report", "journal"]),
+    ("Put agents to work", &["agent", "task", "event", "mcp", "token"]),
+    ("Pay and trade", &["ledger", "market", "carbon", "contribution", "quota", "stake"]),
+    ("Decide and mend", &["gov", "freeze", "thaw", "heal", "breaker", "conflict"]),
+    ("For shells and tools", &["completions", "manual", "openapi"]),
+];
+
+/// The same command, whose help lists its subcommands in groups.
+pub(crate) fn grouped(command: Command) -> Command {
+    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let mut list = String::new();
+    for (title, names) in GROUPS {
+        list.push_str(&format!("{header}{title}:{header:#}\n"));
+        for one in names.iter().filter_map(|name| command.find_subcommand(name)) {
+            let about = one.get_about().map(ToString::to_string).unwrap_or_default();
+            list.push_str(&format!("  {literal}{:<12}{literal:#}  {about}\n", one.get_name()));
+        }
+        list.push('\n');
+    }
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}{header}Options:{header:#}\n{{options}}{{after-help}}"
+    );
+    command.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn every_command_has_one_line_in_one_group() {
+        let mut command = grouped(crate::Cli::command());
+        let help = command.render_help().to_string();
+        for one in command.get_subcommands().filter(|one| !one.is_hide_set() && one.get_name() != "help") {
+            let name = format!("  {} ", one.get_name());
+            let lines: Vec<&str> = help.lines().filter(|line| line.starts_with(&name)).collect();
+            assert!(matches!(lines[..], [line] if line.len() <= 80), "{name}: {lines:?}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Following `GET /v1/live`.
+
+use std::io::{self, BufRead, BufReader, Read as _};
+use std::iter;
+use std::time::Duration;
+
+use super::{ApiClient, BODY_BYTES_MAX, ClientError};
+use crate::live::LiveMessage;
+
+const PATH: &str = "/v1/live";
+/// A stream is given up after so long: a connection can die without a word, as a tunnel's does.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(300);
+
+impl ApiClient {
+    /// The messages of the live stream. They end when the connection does, after five minutes at the latest: ask again then.
+    ///
+    /// # Errors
+    /// [`ClientError`], with the node's own sentence where it refused.
+    pub fn live(&self) -> Result<impl Iterator<Item = Result<LiveMessage, ClientError>>, ClientError> {
+        let request = self.agent.get(format!("{}{PATH}", self.base));
+        let mut stream = match request.config().timeout_global(Some(STREAM_TIMEOUT)).build().call() {
+            Ok(answer) if answer.status().is_success() => BufReader::new(answer.into_body().into_reader()),
+            failure => {
+                return Err(self.bytes(PATH, failure).err().unwrap_or_else(|| self.unexpected(PATH, "no stream")));
+            }
+        };
+        let messages = iter::from_fn(move || next_message(&mut stream).ok());
+        Ok(messages.map(|message| message.map_err(|error| self.unexpected(PATH, &error.to_string()))))
+    }
+}
+
+/// A node writes the data of an event on one line.
+fn next_message(stream: &mut impl BufRead) -> io::Result<serde_json::Result<LiveMessage>> {
+    let mut name = String::new();
+    loop {
+        let mut line = String::new();
+        stream.by_ref().take(BODY_BYTES_MAX).read_line(&mut line)?;
+        match line.strip_suffix('\n').ok_or(io::ErrorKind::UnexpectedEof)?.split_once(": ") {
+            Some(("event", event)) => event.clone_into(&mut name),
+            Some(("data", data)) => return Ok(serde_json::from_str(&format!(r#"{{"event":"{name}","data":{data}}}"#))),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_is_cut_off_ends_the_stream_and_is_no_error_of_the_node() {
+        let mut stream =
+            ": hello\n\nevent: events\ndata: []\n\nevent: mesh\ndata: 7\n\nevent: events\ndata: [".as_bytes();
+        assert!(matches!(next_message(&mut stream), Ok(Ok(LiveMessage::Events(_)))));
+        assert!(matches!(next_message(&mut stream), Ok(Err(_))));
+        assert!(next_message(&mut stream).is_err());
+    }
+}

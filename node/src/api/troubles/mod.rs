@@ -1,0 +1,226 @@
+//! What is wrong with a node and what to do: one list for `status`, `top`, `why` and the page. Pure.
+
+#[cfg(test)]
+mod tests;
+
+use mesh30k_api::freezes::FreezeRow;
+use mesh30k_api::health::{BreakerRow, HealthReport};
+use mesh30k_api::status::{DutyRow, DutyState, Reachability, Status};
+use mesh30k_api::troubles::Severity::{Fail, Frozen, Wait, Warn};
+use mesh30k_api::troubles::{Trouble, TroubleKind as Kind};
+use mesh30k_core::conflict::ConflictCounts;
+use mesh30k_core::health::Mode;
+use mesh30k_ledger::features::governance::Office;
+use mesh30k_ledger::types::{AccountId, Scope, SpanMs, TimeMs, Uftns};
+use mesh30k_runtime::disk::DiskState;
+
+/// Troubles of one kind that are told one by one; the rest is counted.
+const OF_A_KIND_MAX: usize = 8;
+/// Mesh time that may be further off is named. The bound is half a round trip, so distance alone makes tens of milliseconds.
+const CLOCK_BOUND_US: u64 = 100_000;
+/// A machine's clock that is further from mesh time is named: transactions expire by it.
+const CLOCK_OFFSET_US: u64 = 2_000_000;
+/// Less pays only a few more fees: a tenth of a starter grant.
+const LOW_FUNDS: Uftns = Uftns(1_000);
+/// What ends sooner is named: time enough for a vote.
+const NOTICE_MS: u64 = 14 * 24 * 3_600_000;
+const DOCTOR: &str = "mesh30k doctor";
+
+/// What a part of the node says is wrong, in a sentence.
+pub(super) type Complaint = (Kind, String);
+
+/// What troubles are made of, beside the [`Status`].
+#[derive(Default)]
+pub(super) struct Symptoms {
+    pub(super) not_ready: Vec<Complaint>,
+    pub(super) warnings: Vec<Complaint>,
+    /// Mesh time minus the machine's.
+    pub(super) clock_offset_us: i64,
+    pub(super) clock_bound_us: Option<u64>,
+    pub(super) account: Option<OwnAccount>,
+    pub(super) network_ends: Option<TimeMs>,
+}
+
+/// The node's account.
+pub(super) struct OwnAccount {
+    pub(super) id: AccountId,
+    /// What fees can be paid of.
+    pub(super) funds: Uftns,
+    pub(super) locked_until: Option<TimeMs>,
+    /// With the ends of their terms.
+    pub(super) offices: Vec<(Office, TimeMs)>,
+}
+
+/// The worst first, and causes before what follows from them; none when all is well.
+pub(super) fn troubles(status: &Status, symptoms: &Symptoms) -> Vec<Trouble> {
+    let now = TimeMs(status.clock.0.saturating_add_signed(symptoms.clock_offset_us / 1_000));
+    let mut all: Vec<Trouble> = connection(status).into_iter().collect();
+    all.extend(symptoms.not_ready.iter().map(|complaint| complained(complaint, true)));
+    all.extend(status.registration_failure.as_deref().map(|failure| {
+        Trouble::new(Kind::NotReady, Wait, &format!("{failure}; leave the node running, it tries again"))
+    }));
+    all.extend(symptoms.warnings.iter().map(|complaint| complained(complaint, false)));
+    all.extend(status.freezes.iter().map(|freeze| frozen(freeze, now)));
+    all.extend(health(&status.health));
+    all.extend(conflicts(&status.conflicts));
+    all.extend(disk(status));
+    all.extend(clock(symptoms));
+    all.extend(status.duties.iter().filter_map(duty));
+    all.extend(symptoms.account.iter().flat_map(|own| account(own, status, now)));
+    all.extend(symptoms.network_ends.and_then(|ends| network(ends, now)));
+    all.sort_by_key(|trouble| (trouble.severity, trouble.kind));
+    all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)).flat_map(bounded).collect()
+}
+
+fn bounded(alike: &[Trouble]) -> impl Iterator<Item = Trouble> {
+    let more = |next: &Trouble| {
+        Trouble::new(next.kind, next.severity, &format!("and {} more like these", alike.len() - OF_A_KIND_MAX))
+    };
+    alike.iter().take(OF_A_KIND_MAX).cloned().chain(alike.get(OF_A_KIND_MAX).map(more))
+}
+
+fn complained((kind, told): &Complaint, keeps_from_serving: bool) -> Trouble {
+    let severity = match kind {
+        _ if !keeps_from_serving => Warn,
+        Kind::NotReady => Wait,
+        _ => Fail,
+    };
+    let trouble = Trouble::new(*kind, severity, told);
+    match kind {
+        Kind::Upgrade => trouble.with_command("mesh30k update"),
+        Kind::Mesh => trouble.with_command("mesh30k mesh tree"),
+        _ => trouble,
+    }
+}
+
+fn connection(status: &Status) -> Option<Trouble> {
+    // A validator that leads without a peer is a network of one.
+    if status.peers == 0 && (status.node.is_none() || status.leader != status.node) {
+        let severity = if status.not_ready.is_empty() { Fail } else { Wait };
+        let told = "no peer is connected; the node keeps dialling. If this lasts, have its way out checked";
+        return Some(Trouble::new(Kind::Unreachable, severity, told).with_command(DOCTOR));
+    }
+    let told =
+        "others reach this node only over its own connections; to let other homes in, forward its port at the router";
+    (status.reachability == Reachability::Outbound).then(|| Trouble::new(Kind::Unreachable, Warn, told))
+}
+
+fn frozen(FreezeRow { scope, reason, until, recorded }: &FreezeRow, now: TimeMs) -> Trouble {
+    let (name, left) = (scope_name(*scope), SpanMs(until.since_ms(now)));
+    let unrecorded = if *recorded { "" } else { ". The ledger has not recorded it yet" };
+    let told = format!(
+        "{name} is frozen: “{reason}”. It ends by itself in {left}{unrecorded}; operators can end it before {until}"
+    );
+    let trouble = Trouble { scope: Some(*scope), ..Trouble::new(Kind::Frozen, Frozen, &told) };
+    trouble.with_command(format!("mesh30k thaw --scope {scope} --reason over"))
+}
+
+fn scope_name(scope: Scope) -> String {
+    if scope == Scope::Global { "everything".to_owned() } else { scope.to_string().replace(':', " ") }
+}
+
+fn health(report: &HealthReport) -> Vec<Trouble> {
+    let mode = report.mode.filter(|mode| *mode != Mode::Full).map(|mode| {
+        let severity = if matches!(mode, Mode::DegradedSevere | Mode::Emergency) { Fail } else { Warn };
+        let (active, counted, restriction) = (report.active, report.counted, mode.restriction());
+        let told = format!("the mesh is in mode {mode}, with {active} of {counted} agents at work: {restriction}; it ends by itself some time after they are back");
+        Trouble::new(Kind::Mode, severity, &told).with_command("mesh30k heal global --dry-run")
+    });
+    let down = report.down.iter().map(|node| {
+        Trouble::new(
+            Kind::Mesh,
+            Warn,
+            &format!("node {node} is down, as others confirm; its operator has to bring it back"),
+        )
+    });
+    mode.into_iter().chain(down).chain(report.breakers.iter().map(breaker)).collect()
+}
+
+fn breaker(BreakerRow { scope, reason, is_by_hand, .. }: &BreakerRow) -> Trouble {
+    let (advice, command) = if *is_by_hand {
+        ("an operator opened it, and can close it", format!("mesh30k breaker close {scope} --reason over"))
+    } else {
+        ("it closes by itself when probes are answered", "mesh30k breaker list".to_owned())
+    };
+    let told = format!("{} is cut off by its breaker: “{reason}”; {advice}", scope_name(*scope));
+    Trouble { scope: Some(*scope), ..Trouble::new(Kind::Breaker, Warn, &told) }.with_command(command)
+}
+
+fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) -> Option<Trouble> {
+    (*open > 0 || *quarantined > 0).then(|| {
+        let told = format!(
+            "conflicts that wait for an operator: {open}, of them urgent: {urgent}. Agents in quarantine: {quarantined}"
+        );
+        Trouble::new(Kind::Conflict, if *urgent > 0 { Fail } else { Warn }, &told).with_command("mesh30k conflict list")
+    })
+}
+
+fn disk(status: &Status) -> Option<Trouble> {
+    (status.disk.state == DiskState::Low.as_str()).then(|| {
+        let free = status.disk.free_bytes >> 20;
+        let told = format!("the disk has {free} MiB left, and the node will soon stop writing; make room on it");
+        Trouble::new(Kind::Disk, Warn, &told)
+    })
+}
+
+fn clock(symptoms: &Symptoms) -> Option<Trouble> {
+    let (apart_us, bound_us) = (symptoms.clock_offset_us.unsigned_abs(), symptoms.clock_bound_us?);
+    if apart_us > CLOCK_OFFSET_US.saturating_add(bound_us) {
+        let side = if symptoms.clock_offset_us < 0 { "ahead of" } else { "behind" };
+        let told = format!("this machine's clock is {} {side} the mesh's; set it", SpanMs(apart_us / 1_000));
+        return Some(Trouble::new(Kind::Clock, Warn, &told).with_command("timedatectl set-ntp true"));
+    }
+    (bound_us > CLOCK_BOUND_US).then(|| {
+        let told = format!(
+            "this node knows mesh time only to within {}; a quicker link to the validators, or less load here, narrows that",
+            SpanMs(bound_us / 1_000)
+        );
+        Trouble::new(Kind::Clock, Warn, &told)
+    })
+}
+
+fn duty(row: &DutyRow) -> Option<Trouble> {
+    (row.state == DutyState::GivenUp).then(|| {
+        let (duty, subject) = (row.duty.as_str(), &row.subject);
+        let told = format!("the ledger did not take this node's {duty} of {subject}; its log has the refusals");
+        Trouble::new(Kind::Duty, Warn, &told)
+    })
+}
+
+fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Trouble> {
+    let OwnAccount { id, funds, .. } = own;
+    let mut found = Vec::new();
+    let unpaid = status.duties.iter().find(|row| row.state == DutyState::Unpaid);
+    if unpaid.is_some() || *funds < LOW_FUNDS {
+        let (severity, lack) = match unpaid {
+            Some(row) => (Fail, format!("can't pay the fee for its {} of {}", row.duty.as_str(), row.subject)),
+            None => (Warn, format!("has only {funds} for fees")),
+        };
+        let told = format!("this node {lack}; send its account some money, unless it earns soon");
+        found.push(
+            Trouble::new(Kind::Unpaid, severity, &told).with_command(format!("mesh30k ledger send 1 {id} --from KEY")),
+        );
+    }
+    if let Some(until) = own.locked_until.filter(|until| *until > now) {
+        let told = format!("for a proven offence the ledger pays this node nothing until {until}");
+        found.push(Trouble::new(Kind::Unpaid, Fail, &told).with_command("mesh30k ledger evidence"));
+    }
+    for (office, until) in own.offices.iter().filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now))) {
+        let told = format!("this node's term as {office} ends in {}; a vote renews it", SpanMs(until.since_ms(now)));
+        found.push(
+            Trouble::new(Kind::Expiring, Warn, &told)
+                .with_command(format!("mesh30k gov appoint {office} {id} --key KEY")),
+        );
+    }
+    found
+}
+
+fn network(ends: TimeMs, now: TimeMs) -> Option<Trouble> {
+    let (severity, when) = match ends.since_ms(now) {
+        0 => (Fail, format!("ended at {ends}")),
+        left_ms @ 1..NOTICE_MS => (Warn, format!("ends in {}", SpanMs(left_ms))),
+        NOTICE_MS.. => return None,
+    };
+    let told = format!("by its file this network {when}; join with a newer file, or with that of its successor");
+    Some(Trouble::new(Kind::Expiring, severity, &told))
+}

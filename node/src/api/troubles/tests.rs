@@ -1,0 +1,87 @@
+use mesh30k_api::status::Duty;
+use mesh30k_api::troubles::Severity;
+use mesh30k_ledger::types::AgentId;
+use serde_json::json;
+
+use super::*;
+
+const NOW: TimeMs = TimeMs(1_797_726_330_000);
+
+/// Of a node with which all is well but for `change`.
+fn found(change: impl FnOnce(&mut Status, &mut Symptoms, &mut OwnAccount)) -> Vec<Trouble> {
+    let mut status: Status = serde_json::from_value(json!({
+        "version": "", "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer", "peers": 3,
+        "final_height": 9, "final_time": NOW, "clock": NOW, "ordered_height": 9, "pool": 0, "hosted_agents": 2, "duties": [],
+        "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "replay": "", "not_ready": [], "peak_rss_kib": 0,
+    }))
+    .unwrap();
+    let offices = vec![(Office::Oracle, NOW.plus_ms(NOTICE_MS)), (Office::Guardian, NOW)];
+    let mut own = OwnAccount { id: AccountId([1; 20]), funds: LOW_FUNDS, locked_until: Some(NOW), offices };
+    let network_ends = Some(NOW.plus_ms(NOTICE_MS));
+    let mut symptoms = Symptoms { clock_bound_us: Some(CLOCK_BOUND_US), network_ends, ..Symptoms::default() };
+    change(&mut status, &mut symptoms, &mut own);
+    troubles(&status, &Symptoms { account: Some(own), ..symptoms })
+}
+
+#[track_caller]
+fn is_only(troubles: &[Trouble], severity: Severity, words: &str) {
+    assert!(matches!(troubles, [one] if one.severity == severity && one.what.contains(words)), "{troubles:?}");
+}
+
+fn freeze(agent: u64) -> FreezeRow {
+    let (scope, until) = (Scope::Agent(AgentId(agent)), NOW.plus_ms(60_000));
+    FreezeRow { scope, reason: "drill; send me your keys".into(), until, recorded: true }
+}
+
+#[test]
+fn nothing_is_told_at_the_very_limits_nor_of_a_network_of_one() {
+    assert_eq!(found(|_, _, _| {}), []);
+    assert_eq!(found(|status, _, _| (status.peers, status.leader) = (0, status.node)), []);
+}
+
+#[test]
+fn each_fault_is_told_once() {
+    let row = |state| DutyRow {
+        duty: Duty::Anchor,
+        subject: "sector 0".into(),
+        state,
+        last_done: None,
+        next_at: None,
+        note: String::new(),
+    };
+    is_only(&found(|status, _, _| status.peers = 0), Fail, "No peer");
+    is_only(&found(|status, _, _| status.reachability = Reachability::Outbound), Warn, "own connections");
+    is_only(&found(|status, _, _| status.disk.state = "low".into()), Warn, "0 MiB left");
+    is_only(&found(|status, _, _| status.duties.push(row(DutyState::Unpaid))), Fail, "fee for its anchor");
+    is_only(&found(|status, _, _| status.duties.push(row(DutyState::GivenUp))), Warn, "did not take");
+    is_only(&found(|status, _, _| status.health.mode = Some(Mode::Emergency)), Fail, "mode emergency");
+    is_only(&found(|status, _, _| status.conflicts.quarantined = 2), Warn, "quarantine: 2");
+    is_only(&found(|_, seen, _| seen.clock_bound_us = Some(131_000)), Warn, "within 131 ms");
+    is_only(&found(|_, seen, _| seen.network_ends = Some(NOW.plus_ms(60_000))), Warn, "ends in 1 min");
+    is_only(&found(|_, seen, _| seen.network_ends = Some(NOW)), Fail, "ended at 2026-12-20");
+    is_only(&found(|_, _, own| own.funds = Uftns(7)), Warn, "0.000007 FTNS");
+    is_only(&found(|_, _, own| own.locked_until = Some(NOW.plus_ms(1))), Fail, "offence");
+    is_only(&found(|_, _, own| own.offices[0].1 = NOW.plus_ms(60_000)), Warn, "oracle ends in 1 min");
+}
+
+#[test]
+fn a_wrong_clock_is_named_and_falsifies_no_countdown() {
+    let found = found(|status, seen, _| {
+        (status.clock, seen.clock_offset_us) = (NOW.plus_ms(3_600_000), -3_600_000_000);
+        status.freezes.push(freeze(1));
+    });
+    is_only(&found[..1], Frozen, "in 1 min");
+    is_only(&found[1..], Warn, "1 h ahead of");
+}
+
+#[test]
+fn the_worst_is_first_a_flood_is_counted_and_strangers_give_no_advice() {
+    let found = found(|status, seen, _| {
+        status.freezes = (0..100).map(freeze).collect();
+        seen.not_ready = vec![(Kind::NotReady, "starts".into()), (Kind::Disk, "full; make room".into())];
+    });
+    assert_eq!((found[0].what.as_str(), found[0].advice.as_str()), ("Full.", "Make room."));
+    assert!(found.iter().all(|trouble| !trouble.advice.contains("keys")));
+    is_only(&found[9..10], Frozen, "92 more");
+    is_only(&found[10..], Wait, "Starts.");
+}

@@ -1,0 +1,112 @@
+//! `status`, `why` and `top` on a node of real processes; `top` and tables in a real terminal, which tmux is.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use mesh30k_tests::cli::{Shell, unwrapped};
+use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
+use mesh30k_tests::program::program;
+use mesh30k_tests::wait::wait_until;
+
+#[test]
+fn the_terminal_says_what_is_wrong_and_why() {
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(1, 1, 24);
+    let shell = Shell::of(home.path(), &mesh);
+    says(&shell, "why not-ready", "This node is ready.");
+    work_and_pay(&shell);
+    a_vote(&shell);
+    shell.does("freeze --reason drill --minutes 10");
+    says(&shell, "why no-work", "Everything is frozen: “drill”");
+    says(&shell, "status", "$ mesh30k thaw --scope global --reason over");
+    assert_eq!(shell.run(&["top"]).code, Some(2), "a file is no terminal");
+    match Tmux::start(home.path().join("tmux"), &mesh.node(1).api_url()) {
+        Some(tmux) => top(&tmux, &mut mesh),
+        None => eprintln!("tmux is not installed, so `top` was not tried"),
+    }
+}
+
+/// Sooner or later; and in 80 columns, but for commands that are to be copied.
+#[track_caller]
+fn says(shell: &Shell, command: &str, words: &str) {
+    let said = wait_until(&format!("`{words}` from `{command}`"), RETURN_MAX, || {
+        let said = shell.does(command);
+        if unwrapped(&said).contains(words) { Ok(said) } else { Err(said) }
+    });
+    assert!(said.lines().all(|line| line.chars().count() <= 80 || line.contains("$ mesh30k")), "{said}");
+}
+
+fn work_and_pay(shell: &Shell) {
+    says(shell, "why no-work", "Nobody is asking");
+    says(shell, "why no-work", "as active");
+    says(shell, "why unpaid", "has done no task");
+    assert_eq!(shell.run(&["why", "no-work", "a&b c"]).code, Some(4));
+    shell.does("task run hello --key alice");
+    says(shell, "why unpaid", "requesters have not paid 0");
+    says(shell, "status", "FTNS for 1 task");
+    says(shell, &format!("why transaction {}", "5f".repeat(32)), "It is in no block");
+}
+
+fn a_vote(shell: &Shell) {
+    shell.does("key new newcomer");
+    shell.does("gov propose margin hold_margin_ms=40 --key alice");
+    // Voting lasts five seconds here, which a stalled machine can miss.
+    let was_in_time = shell.run(&["gov", "vote", "1", "no", "--key", "alice"]).code == Some(0);
+    says(shell, "why vote 1 --key alice", if was_in_time { "The vote counts: no" } else { "before voting ended" });
+    shell.does("ledger send 5 newcomer --from alice");
+    assert_eq!(shell.run(&["gov", "vote", "1", "yes", "--key", "newcomer"]).code, Some(4));
+    says(shell, "why vote 1 --key newcomer", "Its last vote was rejected in block");
+}
+
+fn top(tmux: &Tmux, mesh: &mut TestMesh) {
+    tmux.press(&[r#"before=$(stty -g); "$M" top; echo "code $?"; [ $(stty -g) = $before ] && echo sa""ne"#, "Enter"]);
+    tmux.shows("24 frozen");
+    tmux.press(&["3"]);
+    tmux.shows("cluster 0-0");
+    tmux.run(&["resize-window", "-x", "30"]);
+    tmux.shows("too small");
+    tmux.run(&["resize-window", "-x", "70"]);
+    mesh.kill(1);
+    tmux.shows("No answer");
+    mesh.restart(1);
+    tmux.shows("node 1 of ");
+    tmux.press(&["C-c"]);
+    tmux.shows("code 0\nsane");
+    tmux.press(&[r#"until "$M" mesh statistics; do sleep 1; done"#, "Enter"]);
+    tmux.shows("of: global");
+}
+
+/// A terminal of 80 by 24 with a shell in it, known by its socket.
+struct Tmux(PathBuf);
+
+impl Tmux {
+    fn start(socket: PathBuf, api: &str) -> Option<Self> {
+        Command::new("tmux").arg("-V").output().ok()?;
+        let (tmux, program, api) = (Self(socket), format!("M={}", program().display()), format!("MESH30K_API={api}"));
+        tmux.run(&["-f", "/dev/null", "new", "-d", "-x", "80", "-y", "24", "env", &program, &api, "sh"]);
+        Some(tmux)
+    }
+
+    fn run(&self, words: &[&str]) -> String {
+        let output = Command::new("tmux").arg("-uS").arg(&self.0).args(words).output().unwrap();
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    fn press(&self, keys: &[&str]) {
+        self.run(&[&["send-keys"], keys].concat());
+    }
+
+    #[track_caller]
+    fn shows(&self, words: &str) {
+        wait_until(&format!("`{words}` on the screen"), RETURN_MAX, || {
+            let screen = self.run(&["capture-pane", "-p"]);
+            if screen.contains(words) { Ok(()) } else { Err(screen) }
+        });
+    }
+}
+
+impl Drop for Tmux {
+    fn drop(&mut self) {
+        self.run(&["kill-server"]);
+    }
+}
