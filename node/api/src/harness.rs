@@ -17,6 +17,8 @@ pub struct ReleaseRow {
     pub armed_us: Option<i64>,
     /// How far the agent's clock was off from what the lead believed, in microseconds.
     pub clock_error_us: Option<i64>,
+    /// Of an event that waits for no T: the agent's way there, its work and its way back, in microseconds.
+    pub turnaround_us: Option<i64>,
 }
 
 /// `GET /v1/harness/pauses`: the last freeze or thaw seen by this host.

@@ -162,6 +162,7 @@ impl Truth {
             error_us: record.release_error_us()?,
             armed_us: record.armed_error_us(),
             clock_error_us: self.clock_error_us,
+            turnaround_us: record.turnaround_us,
         })
     }
 }
@@ -188,6 +189,7 @@ mod tests {
             received_us: 4_000,
             armed_us: Some(9_000),
             released_us,
+            turnaround_us: None,
         }
     }
 

@@ -277,6 +277,7 @@ mod tests {
                 error_us: 1_000,
                 armed_us: Some(-5),
                 clock_error_us: None,
+                turnaround_us: None,
             })
             .collect();
         let score = Score::of(strategy, enrolled, 0, &BTreeMap::from([(AgentClass::A, enrolled)]), &rows);

@@ -128,7 +128,14 @@ mod tests {
     use super::*;
 
     fn row(agent: u64, class: AgentClass, error_us: i64, armed_us: i64) -> ReleaseRow {
-        ReleaseRow { agent: AgentId(agent), class, error_us, armed_us: Some(armed_us), clock_error_us: None }
+        ReleaseRow {
+            agent: AgentId(agent),
+            class,
+            error_us,
+            armed_us: Some(armed_us),
+            clock_error_us: None,
+            turnaround_us: None,
+        }
     }
 
     #[test]

@@ -34,15 +34,29 @@ impl Pooled {
     }
 }
 
-/// How long all answers took, and when the slowest agent had its own: the way back is in the first only.
-fn ask(operator: &Wallet, nodes: &[ApiClient]) -> (u128, i64) {
+/// How long all answers took, as a multiple of the slowest agent's own way and work.
+fn ask(operator: &Wallet, nodes: &[ApiClient]) -> f64 {
     let (kind, payload) = (EventKind::Ask, b"state".to_vec());
     let order = EventOrder { kind, payload, sample: Some(100), ..EventOrder::cascade(Strategy::AtOnce) };
     let asked = Stopwatch::start();
-    let (started, _) = events::run(operator, &order, SUMMARY_MAX).unwrap();
-    let took_ms = asked.elapsed().as_millis();
+    let (started, report) = events::run(operator, &order, SUMMARY_MAX).unwrap();
+    let took = asked.elapsed();
     let releases = events::truth(nodes, started.id).unwrap().unwrap();
-    (took_ms, releases.iter().map(|row| row.error_us / 1_000).max().unwrap())
+    let slowest_us = releases.iter().filter_map(|row| row.turnaround_us).max().unwrap();
+    eprintln!("{} of 100 answers in {took:.0?}; the slowest agent took {} ms", report.ready, slowest_us / 1_000);
+    if report.ready == 100 { took.as_micros() as f64 / slowest_us as f64 } else { f64::INFINITY }
+}
+
+#[test]
+#[ignore = "judges milliseconds on a quiet machine, a minute: `make soak ARGS=lead_times::`"]
+fn a_question_takes_little_longer_than_its_slowest_agent() {
+    let mesh = TestMesh::start(8, 4, 600);
+    let operator = mesh.wallet(OPERATOR, 1);
+    let nodes: Vec<ApiClient> = mesh.numbers().into_iter().map(|number| mesh.api(number)).collect();
+    let mut ratios = [(); 21].map(|()| ask(&operator, &nodes));
+    ratios.sort_by(f64::total_cmp);
+    eprintln!("all answers / slowest agent: {ratios:.2?}");
+    assert!(ratios[ratios.len() / 2] <= 1.2);
 }
 
 #[test]
@@ -60,7 +74,6 @@ fn the_default_t_is_near_and_what_is_foretold_happens() {
     }
     ladder.iter().for_each(|pooled| eprintln!("asked for  {pooled:.2?}"));
     eprintln!("by default {default:.2?}");
-    eprintln!("ask, ms (all answers, slowest agent): {:?}", [(); 9].map(|()| ask(&operator, &nodes)));
     for pooled in ladder {
         let points = if pooled.lead_ms < 290.0 { 5.0 } else { 2.0 };
         assert!((pooled.arrived - pooled.foretold).abs() <= points, "{pooled:?}");

@@ -61,6 +61,8 @@ struct Hosted<S> {
 /// What a host keeps of a staged event.
 #[derive(Clone, Copy, Debug)]
 struct Staged {
+    /// When this host heard of it.
+    at_us: i64,
     target: MeshTimeUs,
     strategy: Strategy,
     effects: bool,
@@ -142,7 +144,7 @@ impl<H: Environment> HostedAgents<H> {
     /// A lead's message arrived at the host at `now_us`; to each agent it still has the replayed way to go.
     pub fn on_message(&mut self, now_us: i64, message: &HostMessage) {
         match message {
-            HostMessage::Stage(signed) => self.stage(signed),
+            HostMessage::Stage(signed) => self.stage(now_us, signed),
             HostMessage::Probe(probe) => {
                 for agent in &probe.agents {
                     self.deliver_probe(now_us, *agent, probe);
@@ -273,7 +275,7 @@ impl<H: Environment> HostedAgents<H> {
         self.agents.get(&agent).map(|h| &h.around)
     }
 
-    fn stage(&mut self, signed: &SignedEvent) {
+    fn stage(&mut self, now_us: i64, signed: &SignedEvent) {
         let event: &Event = &signed.event;
         if self.staged.contains_key(&event.id) {
             return;
@@ -283,6 +285,7 @@ impl<H: Environment> HostedAgents<H> {
             return;
         }
         let staged = Staged {
+            at_us: now_us,
             target: event.target,
             strategy: event.strategy,
             effects: event.effects,

@@ -37,6 +37,8 @@ pub struct HarnessRecord {
     pub armed_us: Option<i64>,
     /// When it released; none when it contradicted instead.
     pub released_us: Option<i64>,
+    /// From its host hearing of the event until word of the release was back there; none when that was lost.
+    pub turnaround_us: Option<i64>,
 }
 
 impl HarnessRecord {

@@ -264,6 +264,7 @@ mod tests {
                 error_us: 9_000,
                 armed_us: Some(-5),
                 clock_error_us: None,
+                turnaround_us: None,
             })
             .collect();
         let score = Score::of(Strategy::Hold, 100, 0, &Default::default(), &rows);

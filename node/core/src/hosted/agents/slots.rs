@@ -97,7 +97,7 @@ impl<H: Environment> HostedAgents<H> {
         let detail = Hash::of(&spec.capabilities.to_le_bytes());
         let body = AnswerBody::Conflict { event: key.event, kind: ConflictKind::CapabilityMismatch, detail };
         self.answer(now_us, cluster, (key.agent, key.slot), body);
-        self.record(key, None)
+        self.record(key, None, None)
     }
 
     /// The work of a slot begins, unless the slot ended before.
@@ -240,8 +240,8 @@ impl<H: Environment> HostedAgents<H> {
     fn released(&mut self, now_us: i64, key: SlotKey, now: LocalTimeUs, late: bool) -> Option<HostedAction> {
         let cluster = self.slots.get(&key)?.cluster;
         let staged = *self.staged.get(&key.event)?;
-        if let Some(delay_us) = self.agents.get_mut(&key.agent)?.around.return_us(now_us) {
-            let ready_us = now_us.saturating_add(delay_us);
+        let back_us = self.agents.get_mut(&key.agent)?.around.return_us(now_us).map(|us| now_us.saturating_add(us));
+        if let Some(ready_us) = back_us {
             let leaves_us = match staged.strategy {
                 Strategy::Hold | Strategy::Throw => leaves_us(staged.target.0, self.host, ready_us),
                 Strategy::AtOnce => ready_us,
@@ -250,10 +250,10 @@ impl<H: Environment> HostedAgents<H> {
             let answer = AgentAnswer { agent: key.agent, slot: key.slot, body };
             self.plan(leaves_us, Item::Leave { cluster, ready_us: leaves_us, answer });
         }
-        self.record(key, Some(now_us))
+        self.record(key, Some(now_us), back_us)
     }
 
-    fn record(&self, key: SlotKey, released_us: Option<i64>) -> Option<HostedAction> {
+    fn record(&self, key: SlotKey, released_us: Option<i64>, back_us: Option<i64>) -> Option<HostedAction> {
         let (slot, staged) = (self.slots.get(&key)?, self.staged.get(&key.event)?);
         let class = self.agents.get(&key.agent)?.spec.class;
         Some(HostedAction::Record(HarnessRecord {
@@ -266,6 +266,7 @@ impl<H: Environment> HostedAgents<H> {
             received_us: slot.received_us,
             armed_us: slot.armed_us,
             released_us,
+            turnaround_us: back_us.map(|at_us| at_us.saturating_sub(staged.at_us)),
         }))
     }
 
