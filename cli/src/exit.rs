@@ -74,7 +74,9 @@ impl ExitCode {
 
     const fn of_work(error: &TaskError) -> Option<Self> {
         match error {
-            TaskError::Client(error) | TaskError::Part { source: error, .. } => Self::of_client(error),
+            TaskError::Client(error)
+            | TaskError::Part { source: error, .. }
+            | TaskError::Sealed { source: error, .. } => Self::of_client(error),
             TaskError::Wallet(error) => Self::of_wallet(error),
             TaskError::UnknownModule(_) | TaskError::TooFewLines { .. } | TaskError::Parts(_) => Some(Self::Usage),
             TaskError::Answer { .. } | TaskError::Receipt { .. } => None,

@@ -13,7 +13,7 @@ use mesh30k_api::modules::builtins;
 use mesh30k_execution::{CarbonAggregate, HostFunction, TaskEngine as _, WasmiEngine};
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::operation::{EscrowCancel, Operation};
-use mesh30k_ledger::types::{EscrowId, Uftns};
+use mesh30k_ledger::types::{EscrowId, Hash, Uftns};
 use mesh30k_node::tasks::WORK_BYTES_MAX;
 
 use crate::carbon_table::carbon_table;
@@ -160,7 +160,7 @@ pub(super) fn read_order(session: &Session, what: &What, parts: u32) -> Result<T
     }
     let module_bytes = if let Module::Bytes(bytes) = &order.module { bytes.len() } else { module.len() };
     let largest = order.inputs.iter().map(Vec::len).max().unwrap_or(0);
-    let bytes = module_bytes.saturating_add(largest);
+    let bytes = module_bytes.saturating_add(largest).saturating_add(order.inputs.len() * size_of::<Hash>());
     if bytes > WORK_BYTES_MAX {
         let text = format!(
             "the module and the input of a part have {bytes} bytes together, at most {WORK_BYTES_MAX} travel; cut the input into more \

@@ -23,6 +23,8 @@ pub struct DispatchRequest {
     pub skill: Option<SkillOrder>,
     /// Input bytes in hexadecimal; module and input travel together in at most 1 MiB.
     pub input_hex: String,
+    /// Hashes of the inputs of all parts, which show that the escrow pays for this one.
+    pub inputs: Vec<Hash>,
     /// The agent that is asked first.
     #[serde(default)]
     pub agent: Option<AgentId>,
@@ -35,8 +37,6 @@ pub struct SkillOrder {
     pub skill: Skill,
     /// Only those called so.
     pub name: Option<AgentName>,
-    /// Hashes of the inputs of all parts, which show that the escrow pays for this one.
-    pub inputs: Vec<Hash>,
 }
 
 /// Answer to `POST /v1/tasks/dispatch`.
@@ -44,7 +44,7 @@ pub struct SkillOrder {
 pub struct DispatchAnswer {
     /// Canonical bytes of the signed `TaskReceipt`, in hexadecimal, to put into the release.
     pub receipt_hex: String,
-    /// The output, in hexadecimal.
+    /// The output, in hexadecimal. That of an attached agent is sealed: pay, then ask `POST /v1/tasks/unseal`.
     pub output_hex: String,
     /// Who ran it.
     pub agent: AgentId,
@@ -60,6 +60,23 @@ pub struct DispatchAnswer {
     pub wall_us: u64,
     /// Tokens that are charged, of a language model.
     pub usage: Option<Usage>,
+}
+
+/// `POST /v1/tasks/unseal`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UnsealRequest {
+    /// The final transaction that paid the part.
+    pub release: Hash,
+    /// The output as the dispatch gave it.
+    pub sealed_hex: String,
+}
+
+/// Answer to `POST /v1/tasks/unseal`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct UnsealAnswer {
+    /// The output whose hash the receipt names, in hexadecimal.
+    pub output_hex: String,
 }
 
 /// `GET /v1/tasks/{escrow}`.

@@ -118,6 +118,7 @@ fn market_routes() -> Routes {
         .get("/v1/quotas", market::quota_offers, "Offers and loans of quota")
         .get("/v1/quotas/{account}", market::quota, "An account's quota")
         .post("/v1/tasks/dispatch", tasks::dispatch, "Have one part of a task done")
+        .post("/v1/tasks/unseal", tasks::unseal, "Open the answer of an attached agent that was paid for")
         .get("/v1/tasks/{id}", tasks::show, "A task")
         .get("/v1/tasks/{id}/receipts", tasks::receipts, "The receipts of a task's parts")
         .get("/v1/reserve", tasks::reserve, "What to set aside beside a part's price")

@@ -3,7 +3,9 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::reserve::ReserveAnswer;
-use mesh30k_api::tasks::{DispatchAnswer, DispatchRequest, ReceiptRow, SkillOrder, TaskRow};
+use mesh30k_api::tasks::{
+    DispatchAnswer, DispatchRequest, ReceiptRow, SkillOrder, TaskRow, UnsealAnswer, UnsealRequest,
+};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{EnergyMethod, EscrowStatus};
 use mesh30k_ledger::query::needed_reserve;
@@ -25,18 +27,32 @@ pub(super) async fn dispatch(
     Ok(Json(answer(&done)))
 }
 
+pub(super) async fn unseal(
+    State(state): State<ApiState>,
+    Body(body): Body<UnsealRequest>,
+) -> Result<Json<UnsealAnswer>, ApiError> {
+    let sealed = unhex("sealed_hex", &body.sealed_hex)?;
+    let output = state.member()?.tasks.unseal(body.release, &sealed).await.map_err(|error| problem(&error))?;
+    Ok(Json(UnsealAnswer { output_hex: hex::encode(output) }))
+}
+
 /// Takes the whole request, so that its text, twice the size of the bytes, is gone while the work is done.
 fn order(request: DispatchRequest) -> Result<Dispatch, ApiError> {
     let module = match (request.module_name.is_empty(), request.module_hex.is_empty(), request.skill) {
         (false, true, None) => TaskModule::Builtin(request.module_name),
         (true, false, None) => TaskModule::Bytes(unhex("module_hex", &request.module_hex)?),
-        (true, true, Some(SkillOrder { skill, name, inputs })) => {
-            TaskModule::Skill(SkillCall { skill, name, inputs, price_uftns: 0 })
-        }
+        (true, true, Some(SkillOrder { skill, name })) => TaskModule::Skill(SkillCall { skill, name, price_uftns: 0 }),
         _ => return Err(ApiError::bad_request("give either `module_name` or `module_hex` or `skill`")),
     };
     let input = unhex("input_hex", &request.input_hex)?;
-    Ok(Dispatch { escrow: request.escrow, part: request.part, module, input, agent: request.agent })
+    Ok(Dispatch {
+        escrow: request.escrow,
+        part: request.part,
+        module,
+        input,
+        inputs: request.inputs,
+        agent: request.agent,
+    })
 }
 
 /// So many times the footprint that work is reckoned to have is advised to be covered; what is not charged comes back.
@@ -101,10 +117,11 @@ fn problem(error: &DispatchError) -> ApiError {
         | DispatchError::UnknownPart { .. }
         | DispatchError::Released(_)
         | DispatchError::OtherModule { .. } => ApiError::conflict(sentence(error)),
-        DispatchError::Refused(_) => ApiError::refused(sentence(error)),
-        DispatchError::Nobody(_) | DispatchError::NobodyAttached { .. } | DispatchError::Exhausted { .. } => {
-            ApiError::unavailable(sentence(error))
-        }
+        DispatchError::Refused(_) | DispatchError::WrongKey(_) => ApiError::refused(sentence(error)),
+        DispatchError::Nobody(_)
+        | DispatchError::NoKey(_)
+        | DispatchError::NobodyAttached { .. }
+        | DispatchError::Exhausted { .. } => ApiError::unavailable(sentence(error)),
         DispatchError::State(_) => ApiError::internal(error),
     }
 }

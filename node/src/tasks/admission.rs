@@ -7,7 +7,7 @@ use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 
 use super::bill::Bill;
 use super::refusal::TaskRefusal;
-use super::wire::{SkillCall, TaskModule, TaskRequest};
+use super::wire::{TaskModule, TaskRequest};
 
 /// What a host knows when it is asked.
 #[derive(Clone, Debug)]
@@ -17,6 +17,10 @@ pub(super) struct HostView {
     pub(super) is_enabled: bool,
     /// The escrow at its last final block.
     pub(super) escrow: Option<Escrow>,
+    /// It is that of an order, which buys so many parts of any input.
+    pub(super) is_ordered: bool,
+    /// An order or an auction names another account as the only one to be paid.
+    pub(super) pays_another: bool,
     /// When the escrow's rest goes back, and the time of that block.
     pub(super) deadline: TimeMs,
     /// Block time.
@@ -76,18 +80,21 @@ fn check(request: &TaskRequest, module: Hash, view: &HostView) -> Result<Admissi
     if module != escrow.module {
         return Err(TaskRefusal::OtherModule { found: module, expected: escrow.module });
     }
-    if let TaskModule::Skill(call) = &request.module
-        && !pays_for(escrow, request, call)
-    {
+    if view.pays_another {
+        return Err(TaskRefusal::OtherPayee(request.escrow));
+    }
+    if !pays_for(escrow, request, view.is_ordered) {
         return Err(TaskRefusal::OtherWork(request.escrow));
     }
     Ok(Admission::Run { task: escrow.task, agent })
 }
 
 /// Whether the escrow was opened for this very input, and holds the price.
-fn pays_for(escrow: &Escrow, request: &TaskRequest, call: &SkillCall) -> bool {
-    escrow.task == task_name(&escrow.module, &call.inputs)
-        && call.inputs.get(request.part as usize) == Some(&Hash::of(&request.input))
+fn pays_for(escrow: &Escrow, request: &TaskRequest, is_ordered: bool) -> bool {
+    let names_input = escrow.task == task_name(&escrow.module, &request.inputs)
+        && request.inputs.get(request.part as usize) == Some(&Hash::of(&request.input));
+    let TaskModule::Skill(call) = &request.module else { return names_input || is_ordered };
+    names_input
         && escrow.capability == call.skill.capability()
         && call.price_uftns <= Bill::price_max_uftns(call.skill, escrow.amount_per_part.0, request.input.len())
 }
@@ -95,6 +102,7 @@ fn pays_for(escrow: &Escrow, request: &TaskRequest, call: &SkillCall) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tasks::wire::SkillCall;
     use mesh30k_core::attached::Skill;
     use mesh30k_ledger::features::pricing::ChargeTerms;
     use mesh30k_ledger::keys::PublicKey;
@@ -105,7 +113,7 @@ mod tests {
     fn escrow() -> Escrow {
         Escrow {
             opener: AccountId([1; 20]),
-            task: Hash([2; 32]),
+            task: task_name(&MODULE, &request(0).inputs),
             module: MODULE,
             parts: 9,
             capability: Capabilities::COMPUTE,
@@ -135,6 +143,8 @@ mod tests {
             host: NodeId(4),
             is_enabled: true,
             escrow: Some(escrow()),
+            is_ordered: false,
+            pays_another: false,
             deadline: TimeMs(2_000),
             now: TimeMs(1_000),
             agent: Some(agent),
@@ -149,6 +159,7 @@ mod tests {
             agent: AgentId(5),
             module: TaskModule::Builtin("hello".to_owned()),
             input: Vec::new(),
+            inputs: vec![Hash::of(b""); 9],
         }
     }
 
@@ -162,7 +173,7 @@ mod tests {
     #[test]
     fn what_the_ledger_covers_is_run_under_the_escrows_name() {
         let admitted = admit(&request(8), MODULE, &view());
-        assert!(matches!(admitted, Admission::Run { task: Hash([2, ..]), agent } if agent.id == AgentId(5)));
+        assert!(matches!(admitted, Admission::Run { task, agent } if task == escrow().task && agent.id == AgentId(5)));
     }
 
     #[test]
@@ -191,13 +202,26 @@ mod tests {
         let task = task_name(&MODULE, &[Hash::of(b"paid")]);
         let view = HostView { escrow: Some(Escrow { task, capability: Capabilities::RUN, ..escrow() }), ..view() };
         let runs = |input: &[u8], named: &[u8], skill, price_uftns| {
-            let module = TaskModule::Skill(SkillCall { skill, name: None, inputs: vec![Hash::of(named)], price_uftns });
-            let request = TaskRequest { module, input: input.to_vec(), ..request(0) };
+            let module = TaskModule::Skill(SkillCall { skill, name: None, price_uftns });
+            let request = TaskRequest { module, input: input.to_vec(), inputs: vec![Hash::of(named)], ..request(0) };
             matches!(admit(&request, MODULE, &view), Admission::Run { .. })
         };
         assert!(runs(b"paid", b"paid", Skill::Run, 10));
         assert!(!runs(b"free", b"paid", Skill::Run, 10) && !runs(b"free", b"free", Skill::Run, 10));
         assert!(!runs(b"paid", b"paid", Skill::Infer, 10) && !runs(b"paid", b"paid", Skill::Run, 11));
+    }
+
+    #[test]
+    fn a_module_runs_on_another_input_only_for_an_order_and_at_its_seller() {
+        let other = TaskRequest { input: b"free".to_vec(), ..request(0) };
+        let named = TaskRequest { inputs: vec![Hash::of(b"free"); 9], ..other.clone() };
+        for request in [other, named] {
+            assert_eq!(refusal(&request, MODULE, &view()), TaskRefusal::OtherWork(request.escrow));
+            let seller = HostView { is_ordered: true, ..view() };
+            assert!(matches!(admit(&request, MODULE, &seller), Admission::Run { .. }));
+            let bystander = HostView { pays_another: true, ..seller };
+            assert_eq!(refusal(&request, MODULE, &bystander), TaskRefusal::OtherPayee(request.escrow));
+        }
     }
 
     #[test]

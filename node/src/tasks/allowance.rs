@@ -1,7 +1,7 @@
 //! How often another node may have a module run for one part.
 //!
-//! An escrow pays a part once, and those of the market name no input. Runs are counted by who asks, so that nobody can use up
-//! somebody else's.
+//! An escrow pays a part once, and one that fails not at all; those of orders name no input.
+//! Runs are counted by who asks, so that nobody can use up somebody else's.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

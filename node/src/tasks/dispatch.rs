@@ -2,6 +2,7 @@
 
 mod repeats;
 mod skill;
+mod unseal;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +30,7 @@ use super::book::{DonePart, ReceiptBook};
 use super::handle::{Dispatch, Dispatched};
 use super::host::Host;
 use super::refusal::TaskRefusal;
-use super::wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskModule, TaskRequest, WorkId};
+use super::wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskCall, TaskModule, TaskRequest, WorkId};
 
 /// Agents asked for one part, one after the other.
 const TRIES_MAX: usize = 4;
@@ -79,6 +80,10 @@ pub enum DispatchError {
     /// Several agents were asked in vain.
     #[error("{tries} agents were asked and none did it; the last one: {last}")]
     Exhausted { tries: usize, last: Attempt },
+    #[error("the host gives no key for the answer now: {0}")]
+    NoKey(Attempt),
+    #[error("the key of node {0} does not open the answer that it signed")]
+    WrongKey(NodeId),
     /// The ledger can't be read.
     #[error("the ledger can't be read")]
     State(#[from] StateError),
@@ -118,7 +123,8 @@ pub(super) struct Dispatcher {
 impl Dispatcher {
     pub(super) async fn dispatch(&self, order: Dispatch) -> Result<Dispatched, DispatchError> {
         let module = module_hash(&order.module)?;
-        let size = order.input.len().saturating_add(module_len(&order.module));
+        let size =
+            order.input.len().saturating_add(module_len(&order.module)).saturating_add(size_of_val(&*order.inputs));
         if size > WORK_BYTES_MAX {
             return Err(DispatchError::TooLarge { bytes: size, limit: WORK_BYTES_MAX });
         }
@@ -161,6 +167,7 @@ impl Dispatcher {
                 agent: assignee.agent,
                 module: order.module.clone(),
                 input: order.input.clone(),
+                inputs: order.inputs.clone(),
             };
             tries += 1;
             let last = match self.ask(&request, assignee).await {
@@ -243,22 +250,26 @@ impl Dispatcher {
     }
 
     async fn ask(&self, request: &TaskRequest, assignee: Assignee) -> Result<DonePart, Attempt> {
+        match self.call(TaskCall::Work(request.clone()), assignee).await? {
+            TaskAnswer::Done { receipt, output, usage } => Ok(DonePart { receipt: *receipt, output, usage }),
+            TaskAnswer::Refused(refusal) => Err(Attempt::Refused(refusal)),
+            TaskAnswer::Key(_) => Err(Attempt::Receipt { agent: assignee.agent, field: "form" }),
+        }
+    }
+
+    async fn call(&self, call: TaskCall, assignee: Assignee) -> Result<TaskAnswer, Attempt> {
         let roster = self.host.ledger.roster();
         let unreachable = |reason: String| Attempt::Unreachable { agent: assignee.agent, host: assignee.host, reason };
         let peer =
             roster.peer_of(assignee.host).ok_or_else(|| unreachable("the ledger has no such node".to_owned()))?;
-        let answer = if peer == self.control.local_peer_id() {
-            let work = supervise::spawn("task", Arc::clone(&self.host).handle(request.clone(), None));
-            work.await.map_err(|error| unreachable(error.to_string()))?
+        if peer == self.control.local_peer_id() {
+            let work = supervise::spawn("task", Arc::clone(&self.host).handle(call, None));
+            work.await.map_err(|error| unreachable(error.to_string()))
         } else {
-            let body = Bytes::from(encode(request));
+            let body = Bytes::from(encode(&call));
             let answered = self.control.request(peer, lanes::TASK, body, TRY_TIMEOUT).await;
             let bytes = answered.map_err(|error: RequestError| unreachable(error.to_string()))?;
-            decode(&bytes, REQUEST_BYTES_MAX).map_err(|source| Attempt::Answer { host: assignee.host, source })?
-        };
-        match answer {
-            TaskAnswer::Done { receipt, output, usage } => Ok(DonePart { receipt: *receipt, output, usage }),
-            TaskAnswer::Refused(refusal) => Err(Attempt::Refused(refusal)),
+            decode(&bytes, REQUEST_BYTES_MAX).map_err(|source| Attempt::Answer { host: assignee.host, source })
         }
     }
 
@@ -271,8 +282,15 @@ impl Dispatcher {
         part: &DonePart,
     ) -> Result<(), &'static str> {
         let context = self.host.ledger.context();
-        let wanted =
-            Wanted { task: escrow.task, module: escrow.module, input: work.input, part: request.part, assignee };
+        let is_sealed = matches!(request.module, TaskModule::Skill(_));
+        let wanted = Wanted {
+            task: escrow.task,
+            module: escrow.module,
+            input: work.input,
+            part: request.part,
+            assignee,
+            is_sealed,
+        };
         check_receipt(&wanted, part, &self.host.ledger.roster(), &context)
     }
 
@@ -300,7 +318,7 @@ impl Dispatcher {
 
 /// Bytes of a request beside module and input, generously.
 const REQUEST_OVERHEAD_BYTES: usize = 1_024;
-/// Bytes of a module and the input of one part together, at most.
+/// Bytes of a module, the input of one part and the hashes of all inputs together, at most.
 pub const WORK_BYTES_MAX: usize = REQUEST_BYTES_MAX - REQUEST_OVERHEAD_BYTES;
 
 /// What a receipt must say.
@@ -310,6 +328,8 @@ struct Wanted {
     input: Hash,
     part: u32,
     assignee: Assignee,
+    /// The output is checked when it is opened.
+    is_sealed: bool,
 }
 
 fn check(order: &Dispatch, module: Hash, escrow: &Escrow) -> Result<(), DispatchError> {
@@ -343,7 +363,7 @@ fn check_receipt(
         ("module", report.module == wanted.module),
         ("part", report.part == wanted.part),
         ("input", report.input == wanted.input),
-        ("output", report.output == Hash::of(&part.output)),
+        ("output", wanted.is_sealed || report.output == Hash::of(&part.output)),
         ("exit code", report.exit_code == 0),
         ("host", report.host == wanted.assignee.host),
         ("agent", report.agent == wanted.assignee.agent),
@@ -378,7 +398,7 @@ fn module_len(module: &TaskModule) -> usize {
     match module {
         TaskModule::Builtin(name) => name.len(),
         TaskModule::Bytes(bytes) => bytes.len(),
-        TaskModule::Skill(call) => size_of_val(call.inputs.as_slice()),
+        TaskModule::Skill(_) => 0,
     }
 }
 
@@ -396,87 +416,4 @@ fn nobody() -> DispatchError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tasks::book::tests::receipt;
-    use mesh30k_ledger::features::topology::AgentRecord;
-    use mesh30k_ledger::keys::SecretKey;
-    use mesh30k_ledger::types::{AgentClass, ChainId, ClusterId, SectorId};
-
-    fn context() -> ChainContext {
-        ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([1; 32]) }
-    }
-
-    fn key(seed: u8) -> SecretKey {
-        SecretKey::from_seed([seed; 32])
-    }
-
-    fn roster() -> Roster {
-        let mut roster = Roster::default();
-        let cluster = ClusterId { sector: SectorId(0), index: 0 };
-        let agent = AgentRecord {
-            id: AgentId(5),
-            key: key(5).public(),
-            class: AgentClass::A,
-            capabilities: Capabilities::COMPUTE,
-            node: NodeId(4),
-            cluster,
-        };
-        roster.agents.insert(agent);
-        let record = mesh30k_ledger::features::topology::NodeRecord {
-            id: NodeId(4),
-            transport_key: Vec::new(),
-            account: mesh30k_ledger::types::AccountId([4; 20]),
-            host_key: key(4).public(),
-            store_id: Hash([0; 32]),
-            addresses: Vec::new(),
-            region: "KE".parse().unwrap(),
-            renewable_ppm: 0,
-            sector: None,
-            voter_seats: 0,
-            agents: Vec::new(),
-            service: mesh30k_ledger::features::topology::Service::default(),
-        };
-        let seed = [9; 32];
-        let peer = mesh30k_p2p::keypair_from_seed(seed).unwrap().public().to_peer_id();
-        roster.nodes.insert(NodeId(4), mesh30k_runtime::roster::RosterNode { record, peer });
-        roster
-    }
-
-    fn wanted() -> Wanted {
-        let report = receipt(3).report;
-        let assignee = Assignee { agent: report.agent, host: report.host };
-        Wanted { task: report.task, module: report.module, input: report.input, part: 3, assignee }
-    }
-
-    fn part() -> DonePart {
-        let output = b"out".to_vec();
-        let report = mesh30k_ledger::features::escrow::TaskReport { output: Hash::of(&output), ..receipt(3).report };
-        DonePart { receipt: report.sign(&context(), &key(4), &key(5)), output, usage: None }
-    }
-
-    #[test]
-    fn a_receipt_for_what_was_asked_is_taken() {
-        assert_eq!(check_receipt(&wanted(), &part(), &roster(), &context()), Ok(()));
-    }
-
-    #[test]
-    fn a_receipt_for_anything_else_is_not() {
-        let check = |wanted: &Wanted, part: &DonePart| check_receipt(wanted, part, &roster(), &context());
-        assert_eq!(check(&Wanted { part: 4, ..wanted() }, &part()), Err("part"));
-        assert_eq!(check(&Wanted { input: Hash([0; 32]), ..wanted() }, &part()), Err("input"));
-        let forged = DonePart { output: b"other".to_vec(), ..part() };
-        assert_eq!(check(&wanted(), &forged), Err("output"));
-        let report = part().receipt.report;
-        let unsigned = DonePart { receipt: report.sign(&context(), &key(6), &key(5)), ..part() };
-        assert_eq!(check(&wanted(), &unsigned), Err("host signature"));
-        let unsigned = DonePart { receipt: report.sign(&context(), &key(4), &key(6)), ..part() };
-        assert_eq!(check(&wanted(), &unsigned), Err("agent signature"));
-    }
-
-    #[test]
-    fn little_carbon_does_not_become_none() {
-        let regions = Regions { default_intensity_mg_per_kwh: 1, ..Regions::default() };
-        assert_eq!(carbon_table(&regions).default_g_per_kwh, 1);
-    }
-}
+mod tests;

@@ -14,7 +14,7 @@ use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::features::escrow::{Escrow, TaskReceipt};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, EscrowId, Hash};
+use mesh30k_ledger::types::{AgentId, EscrowId, Hash, TxId};
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_p2p::{AcceptError, Control, Inbound, Inbox};
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
@@ -32,7 +32,8 @@ use super::host::{Endings, Host};
 use super::meter::EnergyMeter;
 use super::refusal::TaskRefusal;
 use super::running::RunningParts;
-use super::wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskModule, TaskRequest};
+use super::seal::Seal;
+use super::wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskCall, TaskModule};
 use crate::attached::Attached;
 use crate::mesh::MeshHandle;
 
@@ -47,6 +48,8 @@ pub struct Dispatch {
     pub part: u32,
     pub module: TaskModule,
     pub input: Vec<u8>,
+    /// Hashes of the inputs of all parts: with the module they make the name of the escrow's task.
+    pub inputs: Vec<Hash>,
     /// Who is asked first; whom the registry and the freezes say when none is named, or that one fails.
     pub agent: Option<AgentId>,
 }
@@ -56,7 +59,7 @@ pub struct Dispatch {
 pub struct Dispatched {
     /// Signed by host and agent; the opener of the escrow puts it into the release.
     pub receipt: TaskReceipt,
-    /// What the module returned.
+    /// What the module returned; sealed, if an attached agent did.
     pub output: Vec<u8>,
     /// Tokens that are charged, of a language model.
     pub usage: Option<Usage>,
@@ -118,6 +121,7 @@ pub fn start(parts: TaskParts) -> Result<TaskHandle, AcceptError> {
         grants: parts.settings.granted(),
         runner,
         host_key: parts.host_key,
+        seal: Seal::new(&parts.identity.transport_key()),
         agent_keys: AgentKeys::new(parts.identity),
         meter: EnergyMeter::new(),
         grid: parts.grid,
@@ -155,6 +159,14 @@ impl TaskHandle {
     /// Hash of what a task gives here, unpaid; none if this node runs no tasks, or this one does not come to its end.
     pub(crate) async fn run_again(&self, work: Work) -> Option<Hash> {
         self.dispatcher.host.run_again(work).await
+    }
+
+    /// Opens the output that `release` paid for, with the key that its host gives for that.
+    ///
+    /// # Errors
+    /// [`DispatchError`].
+    pub async fn unseal(&self, release: TxId, sealed: &[u8]) -> Result<Vec<u8>, DispatchError> {
+        self.dispatcher.unseal(release, sealed).await
     }
 
     /// An escrow at the last final block, and the parts for which this node holds a receipt.
@@ -222,8 +234,8 @@ async fn serve(inbox: &mut Inbox, host: &Arc<Host>, shutdown: &CancellationToken
         };
         let host = Arc::clone(host);
         spawn("task", async move {
-            let answer = match decode::<TaskRequest>(&body, REQUEST_BYTES_MAX) {
-                Ok(request) => host.handle(request, Some(peer)).await,
+            let answer = match decode::<TaskCall>(&body, REQUEST_BYTES_MAX) {
+                Ok(call) => host.handle(call, Some(peer)).await,
                 Err(error) => {
                     tracing::debug!(%peer, %error, "a task request can't be read");
                     TaskAnswer::Refused(TaskRefusal::Malformed(error.to_string()))

@@ -16,7 +16,7 @@ use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport, carbon_ug};
 use mesh30k_ledger::features::topology::{AgentRecord, NodeRecord};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{EscrowId, Hash, NodeId, TimeMs};
+use mesh30k_ledger::types::{EscrowId, Hash, NodeId, TimeMs, TxId};
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::clock;
@@ -30,11 +30,12 @@ use super::book::{DonePart, ReceiptBook};
 use super::meter::EnergyMeter;
 use super::refusal::TaskRefusal;
 use super::running::{Running, RunningParts};
-use super::wire::{TaskAnswer, TaskModule, TaskRequest, WorkId};
+use super::seal::{Seal, paid_by};
+use super::wire::{TaskAnswer, TaskCall, TaskModule, TaskRequest, WorkId};
 use crate::attached::Attached;
 use crate::mesh::MeshHandle;
 
-/// How long an escrow that is not final here yet is waited for: a few blocks.
+/// How long an escrow or a payment that is not final here yet is waited for: a few blocks.
 const ESCROW_WAIT: Duration = Duration::from_secs(5);
 
 /// Everything a host needs to do a part.
@@ -50,6 +51,7 @@ pub(super) struct Host {
     pub(super) endings: Endings,
     pub(super) host_key: KeyInForce,
     pub(super) agent_keys: AgentKeys,
+    pub(super) seal: Seal,
     pub(super) meter: EnergyMeter,
     /// The machine's own grid, if a source is set.
     pub(super) grid: Option<GridHandle>,
@@ -76,19 +78,30 @@ struct Effort {
 }
 
 impl Host {
-    /// Does a part, or says why not. There is no `asker` when this node asks itself.
-    pub(super) async fn handle(self: Arc<Self>, request: TaskRequest, asker: Option<PeerId>) -> TaskAnswer {
-        let done = match &request.module {
+    /// Does what is asked, or says why not. There is no `asker` when this node asks itself.
+    pub(super) async fn handle(self: Arc<Self>, call: TaskCall, asker: Option<PeerId>) -> TaskAnswer {
+        let answer = match call {
+            TaskCall::Work(request) => self.work(request, asker).await,
+            TaskCall::Key { release } => self.key(release).await,
+        };
+        answer.unwrap_or_else(|refusal| {
+            tracing::debug!(%refusal, "a part of a task was not done");
+            TaskAnswer::Refused(refusal)
+        })
+    }
+
+    async fn work(self: &Arc<Self>, request: TaskRequest, asker: Option<PeerId>) -> Result<TaskAnswer, TaskRefusal> {
+        let part = match &request.module {
             TaskModule::Skill(call) => self.run_skill(&request, call).await,
             TaskModule::Builtin(_) | TaskModule::Bytes(_) => self.run(request, asker).await,
-        };
-        match done {
-            Ok(part) => TaskAnswer::Done { receipt: Box::new(part.receipt), output: part.output, usage: part.usage },
-            Err(refusal) => {
-                tracing::debug!(%refusal, "a part of a task was not done");
-                TaskAnswer::Refused(refusal)
-            }
-        }
+        }?;
+        Ok(TaskAnswer::Done { receipt: Box::new(part.receipt), output: part.output, usage: part.usage })
+    }
+
+    async fn key(&self, release: TxId) -> Result<TaskAnswer, TaskRefusal> {
+        self.ledger.wait_final(&release, ESCROW_WAIT).await.map_err(|error| host_fault(&error))?;
+        let paid = paid_by(&self.ledger, release)?;
+        Ok(TaskAnswer::Key(self.seal.key(&paid.escrow, &paid.receipt.report)))
     }
 
     /// Stops what runs for agents that are frozen now.
@@ -295,7 +308,12 @@ fn read_view(
     let frozen_ms = query::globals(state)?.frozen_ms_at(now);
     let deadline = escrow.as_ref().map_or(TimeMs(0), |escrow| escrow.effective_deadline(frozen_ms));
     let agent = query::agent(state, request.agent)?;
-    Ok(Some((HostView { host: node, is_enabled: true, escrow, deadline, now, agent, frozen: None }, host)))
+    let seller = query::order(state, &request.escrow)?.map(|order| order.seller);
+    let payee = seller.or(query::auction(state, &request.escrow)?.and_then(|auction| auction.winner));
+    let (is_ordered, pays_another) = (seller.is_some(), payee.is_some_and(|payee| payee != host.account));
+    let view =
+        HostView { host: node, is_enabled: true, escrow, is_ordered, pays_another, deadline, now, agent, frozen: None };
+    Ok(Some((view, host)))
 }
 
 fn unknown_module(request: &TaskRequest) -> TaskRefusal {

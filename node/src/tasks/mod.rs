@@ -15,6 +15,7 @@ mod host;
 mod meter;
 mod refusal;
 mod running;
+mod seal;
 mod wire;
 
 pub(crate) use bill::Bill;
@@ -22,4 +23,4 @@ pub use dispatch::{Attempt, DispatchError, WORK_BYTES_MAX};
 pub use handle::{Dispatch, Dispatched, TaskHandle, TaskParts, start};
 pub use refusal::TaskRefusal;
 pub use running::RunningParts;
-pub use wire::{REQUEST_BYTES_MAX, SkillCall, TaskAnswer, TaskModule, TaskRequest};
+pub use wire::{REQUEST_BYTES_MAX, SkillCall, TaskAnswer, TaskCall, TaskModule, TaskRequest};

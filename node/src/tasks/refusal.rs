@@ -1,7 +1,7 @@
 //! Why a host did not do a part.
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::{AgentId, EscrowId, Hash, NodeId};
+use mesh30k_ledger::types::{AgentId, EscrowId, Hash, NodeId, TxId};
 
 use mesh30k_execution::ExecutionError;
 
@@ -83,6 +83,10 @@ pub enum TaskRefusal {
     AgentFailed { agent: AgentId, reason: String, retry: bool },
     #[error("agent {0} is in quarantine; see `mesh30k conflict list --agent {0}`")]
     Quarantined(AgentId),
+    #[error("transaction {0} is no final payment of a part; an answer is opened once it is paid")]
+    Unpaid(TxId),
+    #[error("escrow {0} pays only the seller of its order or the winner of its auction; ask an agent of theirs")]
+    OtherPayee(EscrowId),
 }
 
 impl TaskRefusal {
@@ -98,6 +102,8 @@ impl TaskRefusal {
             | Self::UnknownModule(_)
             | Self::NotHosted { .. }
             | Self::NoKey(_)
+            | Self::Unpaid(_)
+            | Self::OtherPayee(_)
             | Self::Frozen { .. }
             | Self::Quarantined(_)
             | Self::InProgress

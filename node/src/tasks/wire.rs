@@ -5,7 +5,7 @@ use mesh30k_api::modules::builtin;
 use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::TaskReceipt;
-use mesh30k_ledger::types::{AgentId, EscrowId, Hash};
+use mesh30k_ledger::types::{AgentId, EscrowId, Hash, TxId};
 use mesh30k_runtime::lanes;
 
 use super::refusal::TaskRefusal;
@@ -30,8 +30,6 @@ pub struct SkillCall {
     pub skill: Skill,
     /// The agent must be called so.
     pub name: Option<AgentName>,
-    /// Hashes of the inputs of all parts: with the skill they make the name of the escrow's task.
-    pub inputs: Vec<Hash>,
     /// The agent's price as the requester's node knows it, once it has chosen one.
     pub price_uftns: u64,
 }
@@ -45,6 +43,18 @@ pub struct TaskRequest {
     pub agent: AgentId,
     pub module: TaskModule,
     pub input: Vec<u8>,
+    /// Hashes of the inputs of all parts: with the module they make the name of the escrow's task.
+    pub inputs: Vec<Hash>,
+}
+
+/// What a host is asked for.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum TaskCall {
+    Work(TaskRequest),
+    /// The key of the answer that this transaction paid for.
+    Key {
+        release: TxId,
+    },
 }
 
 /// What came of it.
@@ -54,13 +64,15 @@ pub enum TaskAnswer {
     Done {
         /// Signed by host and agent.
         receipt: Box<TaskReceipt>,
-        /// What the module returned.
+        /// What the module returned; sealed, if an attached agent did.
         output: Vec<u8>,
         /// Tokens that are charged, of a language model.
         usage: Option<Usage>,
     },
     /// Not done.
     Refused(TaskRefusal),
+    /// Opens a sealed output.
+    Key(Hash),
 }
 
 /// Names one piece of work: the same work is done once. The input is part of it, so that nobody can spoil somebody else's
@@ -130,6 +142,7 @@ mod tests {
             agent: AgentId(5),
             module: TaskModule::Builtin("hello".to_owned()),
             input: input.to_vec(),
+            inputs: Vec::new(),
         };
         assert_ne!(request(b"a").work(), request(b"b").work());
         assert_eq!(request(b"a").work(), request(b"a").work());

@@ -242,6 +242,7 @@ fn messages() -> Vec<Input> {
         agent: AgentId(5),
         module: tasks::TaskModule::Builtin("hello".to_owned()),
         input: b"a".to_vec(),
+        inputs: vec![Hash::of(b"a")],
     };
     vec![
         kind("ledger_wire", "announcement", 0, &announcement),
@@ -254,7 +255,7 @@ fn messages() -> Vec<Input> {
         kind("sector_wire", "leads", 1, &leads),
         kind("sector_wire", "batches", 2, &SectorEntry::HostBatches(vec![batch])),
         kind("sector_wire", "leases", 2, &SectorEntry::Leases(vec![lease])),
-        kind("task_wire", "request", 0, &request),
+        kind("task_wire", "request", 0, &tasks::TaskCall::Work(request)),
     ]
 }
 
@@ -277,7 +278,7 @@ fn texts() -> Vec<Input> {
         input(
             "api_body",
             "dispatch",
-            body(3, format!(r#"{{"escrow":"{escrow}","part":0,"module_name":"hello","input_hex":"00"}}"#)),
+            body(3, format!(r#"{{"escrow":"{escrow}","part":0,"module_name":"hello","input_hex":"00","inputs":[]}}"#)),
         ),
         input("grid_document", "latest", point),
         input("grid_document", "history", format!(r#"{{"zone":"DE","history":[{point}]}}"#)),

@@ -2,6 +2,7 @@
 
 mod csv;
 mod error;
+mod unseal;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,6 +30,7 @@ use crate::tasks::{DispatchAnswer, DispatchRequest, SkillOrder};
 
 pub use csv::split_csv;
 pub use error::{AnswerError, TaskError};
+pub use unseal::unseal;
 
 /// Parts that are dispatched at a time.
 const DISPATCHES: usize = 4;
@@ -271,10 +273,11 @@ pub fn work(
     let (answers, failed) = dispatch_all(wallet.client(), order, escrow, parts, tell);
     // Who worked is paid, even when another part failed.
     let result = pay(wallet, escrow, answers, tell)?;
-    failed.map_or(Ok(result), Err)
+    failed.map_or_else(|| unseal(wallet.client(), order, result), Err)
 }
 
-/// Pays parts that were done, each against its receipt, and checks the proof of each payment. Waits for no agent.
+/// Pays parts that were done, each against its receipt, and checks the proof of each payment. Waits for no agent,
+/// and leaves to [`unseal`] what is sealed.
 ///
 /// # Errors
 /// [`TaskError`].
@@ -360,14 +363,14 @@ fn dispatch_all(
     let answers: Mutex<Vec<Option<Result<DispatchAnswer, ClientError>>>> = Mutex::new(Vec::new());
     answers.lock().unwrap_or_else(std::sync::PoisonError::into_inner).resize_with(parts.len(), || None);
     let of = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+    let inputs = order.input_hashes();
     thread::scope(|scope| {
         for _ in 0..DISPATCHES.min(parts.len()) {
             scope.spawn(|| {
                 loop {
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(part) = parts.get(at).copied() else { return };
-                    let input = order.inputs.get(usize::try_from(part).unwrap_or(usize::MAX));
-                    let answer = dispatch(&client, order, escrow, part, input.map_or(&[], Vec::as_slice));
+                    let answer = dispatch(&client, order, escrow, part, &inputs);
                     if answer.is_ok() {
                         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
                         tell(Progress::Done { part: u32::try_from(done).unwrap_or(u32::MAX), of });
@@ -401,17 +404,17 @@ fn dispatch(
     order: &TaskOrder,
     escrow: EscrowId,
     part: u32,
-    input: &[u8],
+    inputs: &[Hash],
 ) -> Result<DispatchAnswer, ClientError> {
     let (module_hex, module_name, skill) = match &order.module {
         Module::Named(name) => (String::new(), name.clone(), None),
         Module::Bytes(bytes) => (hex::encode(bytes), String::new(), None),
-        &Module::Skill { skill, name } => {
-            (String::new(), String::new(), Some(SkillOrder { skill, name, inputs: order.input_hashes() }))
-        }
+        &Module::Skill { skill, name } => (String::new(), String::new(), Some(SkillOrder { skill, name })),
     };
-    let input_hex = hex::encode(input);
-    let request = DispatchRequest { escrow, part, module_hex, module_name, skill, input_hex, agent: order.agent };
+    let input = order.inputs.get(usize::try_from(part).unwrap_or(usize::MAX));
+    let (input_hex, inputs) = (input.map(hex::encode).unwrap_or_default(), inputs.to_vec());
+    let request =
+        DispatchRequest { escrow, part, module_hex, module_name, skill, input_hex, inputs, agent: order.agent };
     client.post("/v1/tasks/dispatch", &request)
 }
 

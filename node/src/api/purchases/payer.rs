@@ -59,8 +59,8 @@ impl Payer {
     fn work(&self, order: &TaskOrder, escrow: EscrowId) -> Result<PartResult, TaskError> {
         // Others sign while the agent works.
         let done = tasks::work_unpaid(self.wallet.client(), order, escrow, &[0], &|_| ())?;
-        let mut paid = self.in_turn(|| tasks::pay(&self.wallet, escrow, done.clone(), &|_| ()))?;
-        paid.parts.pop().ok_or(TaskError::Parts(0))
+        let paid = self.in_turn(|| tasks::pay(&self.wallet, escrow, done.clone(), &|_| ()))?;
+        tasks::unseal(self.wallet.client(), order, paid)?.parts.pop().ok_or(TaskError::Parts(0))
     }
 
     /// The fee of cancelling, if the ledger then shows that all of the escrow comes back.

@@ -118,7 +118,8 @@ impl Dispatcher {
         is_begun: &mut bool,
     ) -> Result<DonePart, Attempt> {
         let module = TaskModule::Skill(SkillCall { price_uftns, ..call.clone() });
-        let request = TaskRequest { escrow: order.escrow, part: order.part, agent, module, input: order.input.clone() };
+        let Dispatch { part, input, inputs, .. } = order.clone();
+        let request = TaskRequest { escrow: order.escrow, part, agent, module, input, inputs };
         let mut heard_at = monotonic();
         let part = loop {
             match self.ask(&request, Assignee { agent, host }).await {

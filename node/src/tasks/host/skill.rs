@@ -18,6 +18,7 @@ use crate::tasks::bill::Bill;
 use crate::tasks::book::DonePart;
 use crate::tasks::refusal::TaskRefusal;
 use crate::tasks::running::Running;
+use crate::tasks::seal::apply_keystream;
 use crate::tasks::wire::{SkillCall, TaskRequest, WorkId};
 
 /// How long a request waits for the outcome before it is told to ask again.
@@ -111,7 +112,8 @@ impl Host {
                 let energy = host.meter.finish(started, None, wall_us, admitted.agent.class);
                 let effort = Effort { fuel, wall_us, peak_memory_bytes: 0, energy };
                 let receipt = host.receipt(&request, &admitted, Hash::of(output.as_bytes()), effort)?;
-                Ok(DonePart { receipt, output: output.into_bytes(), usage: bill.usage })
+                let output = apply_keystream(&host.seal.key(&work.escrow, &receipt.report), output.as_bytes());
+                Ok(DonePart { receipt, output, usage: bill.usage })
             });
             match part {
                 Ok(part) => host.book().insert(work, part),

@@ -7,7 +7,7 @@ mod refusal;
 #[path = "../../../../node/src/tasks/wire.rs"]
 mod wire;
 
-pub use wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskModule, TaskRequest};
+pub use wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskCall, TaskModule, TaskRequest};
 
 use crate::strict::{choose, strict};
 
@@ -15,7 +15,7 @@ use crate::strict::{choose, strict};
 pub fn task_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 2) else { return };
     if kind == 0 {
-        drop(strict::<TaskRequest>(bytes, REQUEST_BYTES_MAX));
+        drop(strict::<TaskCall>(bytes, REQUEST_BYTES_MAX));
     } else {
         drop(strict::<TaskAnswer>(bytes, REQUEST_BYTES_MAX));
     }

@@ -98,3 +98,32 @@ pub(super) fn a_lost_task_goes_on_and_a_frozen_one_does_not(mesh: &TestMesh, she
     let failure = format!("{:?}", task.join().unwrap());
     assert!(failure.contains("frozen: drill"), "{failure}");
 }
+
+pub(super) fn an_answer_is_read_only_when_paid_also_after_its_host_was_killed(mesh: &mut TestMesh) {
+    const ANSWER: &str = "worth its price";
+    let (_, oracle) = attach(client(mesh, 2), "oracle", 60_000);
+    let worker = thread::spawn(move || [(); 2].map(|()| done(&oracle, &next(&oracle), ANSWER)));
+    let (wallet, module) = (mesh.wallet("alice", 1), Module::Skill { skill: Skill::Run, name: "oracle".parse().ok() });
+    let order = TaskOrder { deadline_ms: 120_000, ..TaskOrder::new(module, vec![b"?".to_vec()]) };
+    let [(cheated, taken), (escrow, answers)] = [(); 2].map(|()| {
+        let escrow = tasks::open(&wallet, &order).unwrap();
+        let ask = || tasks::work_unpaid(wallet.client(), &order, escrow, &[0], &|_| ());
+        (escrow, wait_until("it is answered", WAIT_MAX, || ask().map_err(|error| format!("{error:?}"))))
+    });
+    assert_eq!(worker.join().unwrap(), [200; 2]);
+    tasks::cancel(&wallet, cheated).unwrap();
+    let taken = &taken[0].1.output_hex;
+    assert_ne!(*taken, hex::encode(ANSWER));
+
+    mesh.kill(2);
+    let paid = tasks::pay(&wallet, escrow, answers, &|_| ()).unwrap();
+    mesh.restart(2);
+    let opened = tasks::unseal(wallet.client(), &order, paid).unwrap().parts.remove(0);
+    assert_eq!(opened.output, ANSWER.as_bytes());
+    for release in [cheated, opened.release] {
+        assert_eq!(
+            status(wallet.client(), "/v1/tasks/unseal", &json!({ "release": release, "sealed_hex": taken })),
+            422
+        );
+    }
+}

@@ -89,12 +89,14 @@ fn request(wallet: &Wallet, orders: &Mutex<Vec<(EscrowId, TaskOrder)>>, nonce: &
                 done => Ok(done.unwrap()),
             }
         });
-        assert_eq!(done[0].1.output_hex, hex::encode(&order.inputs[0]));
-        let _nonce = nonce.lock().unwrap();
-        wait_until("the task is paid", WAIT_MAX, || match wallet.client().task(&escrow) {
-            Ok(row) if row.status == "settled" && row.locked_uftns.is_zero() => Ok(()),
-            row => Err(format!("{row:?}, {:?}", tasks::work(wallet, &order, escrow, &[0], &|_| ()))),
+        let turn = nonce.lock().unwrap();
+        let paid = wait_until("the task is paid", WAIT_MAX, || {
+            tasks::pay(wallet, escrow, done.clone(), &|_| ()).map_err(|error| format!("{error:?}"))
         });
+        drop(turn);
+        let row = wallet.client().task(&escrow).unwrap();
+        assert!(row.status == "settled" && row.locked_uftns.is_zero(), "{row:?}");
+        assert_eq!(tasks::unseal(wallet.client(), &order, paid).unwrap().parts[0].output, order.inputs[0]);
     }
 }
 

@@ -23,6 +23,12 @@ pub enum TaskError {
         #[source]
         source: ClientError,
     },
+    #[error("part {part} was paid, but its answer stays sealed")]
+    Sealed {
+        part: u32,
+        #[source]
+        source: ClientError,
+    },
     /// No module of that name.
     #[error("no module `{0}` ships with this program; name a .wasm file or one of the shipped ones")]
     UnknownModule(String),

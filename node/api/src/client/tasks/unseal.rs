@@ -1,0 +1,43 @@
+//! The last step of a task for attached agents, whose answers are sealed until they are paid.
+
+use std::thread;
+use std::time::Duration;
+
+use super::{TaskError, TaskOrder, TaskResult, unhex};
+use crate::client::{ApiClient, ClientError};
+use crate::clock::wall_us;
+use crate::tasks::{UnsealAnswer, UnsealRequest};
+
+/// How a node says that the host is out of reach, or has not seen the payment yet.
+const NOT_NOW: u16 = 503;
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Opens the answers that [`super::pay`] paid for. A node that is away is waited for as long as the work might have taken.
+///
+/// # Errors
+/// [`TaskError::Sealed`] when a host gives no key, or one that does not open what it signed.
+pub fn unseal(client: &ApiClient, order: &TaskOrder, mut paid: TaskResult) -> Result<TaskResult, TaskError> {
+    if order.module.skill().is_none() {
+        return Ok(paid);
+    }
+    let end_us = wall_us().saturating_add_unsigned(order.deadline_ms.saturating_mul(1_000));
+    for part in &mut paid.parts {
+        let request = UnsealRequest { release: part.release, sealed_hex: hex::encode(&part.output) };
+        let opened: UnsealAnswer = loop {
+            match client.post("/v1/tasks/unseal", &request) {
+                Err(error) if is_transient(&error) && wall_us() < end_us => thread::sleep(PAUSE),
+                answer => break answer.map_err(|source| TaskError::Sealed { part: part.part, source })?,
+            }
+        };
+        part.output = unhex("output", &opened.output_hex)?;
+    }
+    Ok(paid)
+}
+
+const fn is_transient(error: &ClientError) -> bool {
+    match error {
+        ClientError::Unreachable { .. } => true,
+        ClientError::Refused(problem) => problem.status == NOT_NOW,
+        ClientError::Unexpected { .. } => false,
+    }
+}
