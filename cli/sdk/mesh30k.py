@@ -48,16 +48,26 @@ class Fail(Exception):
 class Job:
     """A piece of work. `key` is the same whenever the same work comes again."""
 
-    def __init__(self, offer):
+    def __init__(self, offer, post):
         self.lease, self.key = offer["lease"], offer["key"]
         self.kind, self.input = offer["kind"], offer["input"]
+        #: What `save` was given last, by this process or one before; "" at first.
+        self.state = offer["state"]
         #: Of an event: {"id": ..., "at_us": T by this machine's clock}.
         self.event = offer.get("event")
         #: Of a model: {"prompt_tokens": ..., "completion_tokens": ...}.
         self.usage = None
         #: Set when the work is called off or has gone to somebody else.
         self.stopped = threading.Event()
-        self._log = []
+        self._log, self._post = [], post
+
+    def save(self, state):
+        """Hands in a text of at most 1 MiB; it is on disk when this returns."""
+        try:
+            self._post(f"/v1/work/{self.lease}/state", {"state": state})
+        except (Refused, *_UNREACHABLE) as error:
+            raise Fail(f"its state was not taken: {error}", retry=True) from None
+        self.state = state
 
     def progress(self, text):
         """Writes to `mesh30k agent logs`, and ends work that was called off."""
@@ -89,6 +99,8 @@ class Agent:
 
     def run(self, trial="Say hello in five words."):
         """Attaches, tries `trial` unless it is None, and works until Ctrl-C."""
+        if "MESH30K_WORK_TOKEN" in os.environ:
+            return self._run_resident()
         try:
             self._node, self._owner = _find_node()
             attached = self._as_owner("/v1/agents", self._declaration)
@@ -108,6 +120,14 @@ class Agent:
             raise SystemExit(f"{self.name}: {error}") from None
         finally:
             self._detach()
+
+    def _run_resident(self):
+        """`mesh30k agent attach --resident` has attached it, on its own terms."""
+        self._node = os.environ["MESH30K_API"].split("://")[-1]
+        self._token = os.environ["MESH30K_WORK_TOKEN"]
+        for _ in range(int(os.environ["MESH30K_WORK_SLOTS"])):
+            threading.Thread(target=self._serve, daemon=True).start()
+        self._detached.wait()
 
     def _wait_listed(self, number):
         path = "/v1/mesh/find?capability=attached&n=10000"
@@ -157,7 +177,7 @@ class Agent:
             try:
                 offer = self._post("/v1/work/next?wait_ms=25000", {})
                 if offer:
-                    self._hold(Job(offer))
+                    self._hold(Job(offer, self._post))
             except (Refused, *_UNREACHABLE) as error:
                 if getattr(error, "status", None) == 401:
                     self._detached.set()

@@ -131,6 +131,8 @@ enum Command {
     Freeze(cmd::freeze::Freeze),
     /// End a freeze before its time.
     Thaw(cmd::freeze::Thaw),
+    /// Mend what can be mended now, and name what needs a person.
+    Heal(cmd::heal::Heal),
     /// Have work done, and pay for it.
     #[command(subcommand)]
     Task(cmd::task::Task),
@@ -196,6 +198,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Journal(command) => command.run(&session),
         Command::Freeze(command) => command.run(&session),
         Command::Thaw(command) => command.run(&session),
+        Command::Heal(command) => command.run(&session),
         Command::Task(command) => command.run(&session),
     }
 }

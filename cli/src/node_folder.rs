@@ -15,9 +15,9 @@ use crate::exit::UsageError;
 use crate::files::{read_json, replace};
 use crate::output::note;
 
-const CONFIG_FILE: &str = "node.toml";
-const GENESIS_FILE: &str = "genesis.json";
-const NETWORK_FILE: &str = "network.json";
+pub(crate) const CONFIG_FILE: &str = "node.toml";
+pub(crate) const GENESIS_FILE: &str = "genesis.json";
+pub(crate) const NETWORK_FILE: &str = "network.json";
 /// Ports that a new node tries one after the other, where no address is named.
 const PORTS: u16 = 100;
 

@@ -10,6 +10,8 @@ pub mod disk;
 pub mod duties;
 mod gossip;
 pub mod health;
+pub mod checkpoints;
+pub mod heal;
 pub mod join;
 pub mod journal;
 pub mod mesh;

@@ -3,9 +3,12 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 
 use anyhow::{Context as _, Result, anyhow};
+use mesh30k_runtime::supervise::EXIT_BROKEN;
 use rustix::process::Signal;
 
 use crate::layout::{Layout, NodeLayout};
@@ -76,6 +79,22 @@ impl Fleet {
         Ok(())
     }
 
+    /// Starts those again that were killed or broke down, as a service manager would, and says so of each. A node that was told to leave
+    /// stays away, as does one that refuses to start.
+    ///
+    /// # Errors
+    /// When a process can't be started.
+    pub fn restart_crashed(&mut self, layout: &Layout) -> Result<Vec<String>> {
+        let mut said = Vec::new();
+        for node in &layout.nodes {
+            if let Some(status) = self.process_mut(node.number).and_then(NodeProcess::ended).filter(is_crash) {
+                self.restart(node)?;
+                said.push(format!("{} ended ({status}) and was started again.", node.name));
+            }
+        }
+        Ok(said)
+    }
+
     fn run(&self, node: &NodeLayout) -> Result<NodeProcess> {
         let config = node.config.to_str().ok_or_else(|| anyhow!("{:?} is not UTF-8", node.config))?;
         let base = ["node", "run", "--config", config];
@@ -132,6 +151,11 @@ impl Fleet {
     pub fn peak_rss_kib(&self) -> Vec<Option<u64>> {
         self.processes.iter().map(|node| peak_rss_kib(node.pid())).collect()
     }
+}
+
+fn is_crash(status: &ExitStatus) -> bool {
+    let asked = [Signal::TERM.as_raw(), Signal::INT.as_raw()];
+    status.code() == Some(EXIT_BROKEN) || status.signal().is_some_and(|signal| !asked.contains(&signal))
 }
 
 /// `VmHWM` of a process, KiB.

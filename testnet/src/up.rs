@@ -210,7 +210,7 @@ fn drive(job: &Job<'_>, layout: &Layout, fleet: &mut Fleet, console: &Console, s
     }
     if !options.once {
         invite(console, layout, announced.is_some(), (options.dashboard)(layout));
-        watch(fleet, console, stop)?;
+        watch(fleet, layout, announced, console, stop)?;
     }
     Ok(report.failures)
 }
@@ -328,12 +328,24 @@ fn invite(console: &Console, layout: &Layout, is_found: bool, dashboard: Result<
     console.note("Ctrl-C stops everything.");
 }
 
-/// Keeps a mesh running until somebody asks to stop; names nodes that end meanwhile.
-fn watch(fleet: &mut Fleet, console: &Console, stop: &StopFlag) -> Result<()> {
+/// Keeps a mesh running until somebody asks to stop; starts nodes again that crash meanwhile, and names those that leave.
+fn watch(
+    fleet: &mut Fleet,
+    layout: &Layout,
+    announced: Option<&Announced>,
+    console: &Console,
+    stop: &StopFlag,
+) -> Result<()> {
     let mut known = 0;
     while stop.pause(WATCH_PACE).is_ok() {
+        for restart in fleet.restart_crashed(layout)? {
+            console.text(&restart);
+            if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
+                console.note(&format!("Other commands know only its old process id: {error}."));
+            }
+        }
         let ended = fleet.ended();
-        if ended.len() != known {
+        if ended.len() > known {
             console.text(&format!("Ended by themselves: {}; the others go on.", ended.join(", ")));
             known = ended.len();
         }

@@ -202,6 +202,14 @@ impl TestMesh {
         *self.process(number) = started.expect("a started node");
     }
 
+    /// One round of the supervisor of `mesh30k testnet up`.
+    ///
+    /// # Panics
+    /// When a node can't be started.
+    pub fn supervise(&mut self) {
+        self.fleet.restart_crashed(&self.layout).expect("started nodes");
+    }
+
     /// Process id of a node.
     pub fn pid(&mut self, number: u32) -> u32 {
         self.process(number).pid()

@@ -5,19 +5,23 @@ mod attempt;
 mod model;
 mod person;
 mod program;
+mod resident;
 mod serve;
+mod state_file;
 mod trial;
 
 use anyhow::Result;
 use clap::Subcommand;
-use mesh30k_api::agents::{AttachedRow, LogRow};
+use mesh30k_api::agents::{AttachedRow, CheckpointRow, LogRow};
 use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::work::Accepted;
 use mesh30k_core::attached::AgentName;
-use mesh30k_terminal::millis;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock::wall_ms;
+use mesh30k_terminal::{grouped, millis};
 use serde::Serialize;
 
-use crate::output::{json, line, lines, or_dash, percent, table};
+use crate::output::{from_now, json, line, lines, or_dash, percent, table};
 use crate::session::Session;
 use crate::units;
 
@@ -26,6 +30,7 @@ const PYTHON_SDK: &str = include_str!("../../sdk/mesh30k.py");
 const ATTACH_HELP: &str = "\
 Examples:
   mesh30k agent attach poet -- python3 poet.py
+  mesh30k agent attach tally --resident -- python3 tally.py
   mesh30k agent attach --model qwen3:8b
   mesh30k agent attach --person anna --price 0.5
 
@@ -50,6 +55,12 @@ pub(crate) enum Agent {
     /// End an agent's part; what it works on goes on elsewhere.
     #[command(after_help = "Example: mesh30k agent detach poet")]
     Detach { name: AgentName },
+    /// What is kept of this node's agents, and who has copies.
+    #[command(after_help = "Example: mesh30k agent checkpoints")]
+    Checkpoints,
+    /// Detach an agent and drop its state for good.
+    #[command(after_help = "Example: mesh30k agent forget poet")]
+    Forget { name: AgentName },
     /// Print the Python SDK: one file without dependencies.
     #[command(after_help = "Example: mesh30k agent sdk > mesh30k.py")]
     Sdk,
@@ -64,6 +75,11 @@ impl Agent {
             Self::Show { name } => tell(session, owner()?.get(&format!("/v1/agents/{name}"))?, show),
             Self::Logs { name } => tell(session, owner()?.get(&format!("/v1/agents/{name}/logs"))?, logs),
             Self::Detach { name } => tell(session, detach(&owner()?, name)?, |_| line(format!("{name} is detached"))),
+            Self::Checkpoints => tell(session, owner()?.get("/v1/checkpoints")?, checkpoints),
+            Self::Forget { name } => {
+                let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/forget"), &())?;
+                tell(session, answer, |_| line(format!("{name} is detached, and its state is dropped")))
+            }
             Self::Sdk => tell(session, PYTHON_SDK, lines),
         }
     }
@@ -106,6 +122,24 @@ fn list(rows: Vec<AttachedRow>) {
         ]
     });
     table(&["name", "agent", "skill", "state", "done", "failed", "takes", "price"], &[1, 4, 5, 6, 7], cells.collect());
+}
+
+fn checkpoints(rows: Vec<CheckpointRow>) {
+    if rows.is_empty() {
+        return line("Nothing is kept here: only attached agents have checkpoints.");
+    }
+    let cells = rows.into_iter().map(|row| {
+        let copies = Vec::from_iter(row.copies.iter().map(|node| format!("node {node}"))).join(", ");
+        vec![
+            or_dash(row.name),
+            row.agent.to_string(),
+            grouped(row.state_bytes),
+            row.state_hash.short(),
+            from_now(TimeMs(wall_ms()), row.at),
+            if copies.is_empty() { "not of this one yet".to_owned() } else { copies },
+        ]
+    });
+    table(&["name", "agent", "bytes", "state", "saved", "copies"], &[1, 2], cells.collect());
 }
 
 fn show(row: AttachedRow) {

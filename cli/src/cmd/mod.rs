@@ -11,6 +11,7 @@ pub(crate) mod doctor;
 pub(crate) mod event;
 pub(crate) mod freeze;
 pub(crate) mod gov;
+pub(crate) mod heal;
 pub(crate) mod join;
 pub(crate) mod journal;
 pub(crate) mod key;

@@ -1,5 +1,6 @@
 //! `mesh30k node`: make, run and configure one node.
 
+mod backup;
 mod rotate;
 
 use std::path::{Path, PathBuf};
@@ -54,6 +55,25 @@ pub(crate) enum Node {
         /// Its configuration.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
+    },
+    /// Keys, settings and agents' state in one file; the node may run.
+    #[command(after_help = "Example: mesh30k node backup --config node.toml --out node.backup")]
+    Backup {
+        /// Its configuration.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// A file that is not there yet.
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
+    /// Verify a backup and make the node's folder of it again.
+    #[command(after_help = "Example: mesh30k node restore node.backup --dir restored")]
+    Restore {
+        /// What `node backup` wrote.
+        backup: PathBuf,
+        /// An empty or new folder.
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
     },
     /// Let a chain go on that lost its majority of validators, or halted.
     #[command(subcommand)]
@@ -122,6 +142,8 @@ impl Node {
                 let config = layers(Some(&config), &[])?.finish()?;
                 rotate::rotate(session, &config, &keys_of(&config)?)
             }
+            Self::Backup { config, out } => backup::backup(session, &config, &out),
+            Self::Restore { backup, dir } => backup::restore(session, &backup, &dir),
             Self::Recover(step) => step.run(session),
             Self::Config { explain: true, .. } => {
                 lines(explain().trim_end());

@@ -38,7 +38,7 @@ pub enum Durability {
     /// Once it is on disk: what is acknowledged survives a power cut of all members.
     Synced,
     /// At once: the end of a process loses nothing, a power cut may lose the last half second. A member that lost
-    /// entries this way must come back under a new id.
+    /// entries gets them from the leader again; until then it counts as the one that may fail.
     Unsynced,
 }
 
@@ -101,6 +101,8 @@ impl GroupConfig {
             // A leader that comes back in its own term may lack entries that others have of it, and does not know what is
             // committed: it would propose a second block at a height it has proposed already, and be convicted for it.
             enable_leader_restore: Some(false),
+            // A member that lost entries, by a power cut or with its disk, is sent them again; else it would never follow this leader.
+            allow_log_reversion: Some(self.durability == Durability::Unsynced),
             // One frame on loopback or across an ocean; a lost one is sent again.
             install_snapshot_timeout: 20_000,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.retention.snapshot_every),

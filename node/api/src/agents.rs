@@ -2,7 +2,7 @@
 
 use mesh30k_core::attached::{AgentName, Skill};
 use mesh30k_core::registry::EnergySource;
-use mesh30k_ledger::types::{AgentId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -51,7 +51,7 @@ pub struct AttachedRow {
 }
 
 /// One row of `GET /v1/agents/{name}/logs`.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogRow {
     pub at: TimeMs,
     pub text: String,
@@ -71,4 +71,18 @@ pub struct TrialAnswer {
     pub wall_us: u64,
     /// What it would have earned.
     pub price_uftns: Uftns,
+}
+
+/// One row of `GET /v1/checkpoints`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CheckpointRow {
+    pub agent: AgentId,
+    /// Who has the seat, or had it last.
+    pub name: Option<AgentName>,
+    /// When state or log were saved last.
+    pub at: TimeMs,
+    pub state_bytes: u64,
+    pub state_hash: Hash,
+    /// Other nodes that said they have just this.
+    pub copies: Vec<NodeId>,
 }

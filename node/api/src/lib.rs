@@ -22,6 +22,7 @@ pub mod events;
 pub mod freezes;
 pub mod harness;
 pub mod health;
+pub mod heal;
 pub mod journal;
 pub mod listings;
 pub mod live;

@@ -7,6 +7,7 @@
 //! DIR/db_made    empty; there since the database was first opened, so that a lost one is noticed
 //! DIR/keys/      unattended keys of the node
 //! DIR/signlog    the votes this validator signed; never part of a backup
+//! DIR/checkpoints/  sealed state of its attached agents, and copies that it keeps for others
 //! DIR/tasks/     workspaces of tasks
 //! DIR/logs/      evidence and logs
 //! ```

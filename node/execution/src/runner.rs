@@ -8,6 +8,7 @@ use mesh30k_ledger::features::purpose::SchedulingPriority;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::supervise;
 use tokio::sync::oneshot;
+use tokio::task::{JoinError, JoinHandle};
 
 use super::engine::{Cancel, Request, TaskEngine};
 use super::queue::{Entered, Queue, Ticket};
@@ -74,9 +75,19 @@ impl Runner {
             running: self.parallel,
             waiting: self.parallel.saturating_mul(WAITING_PER_RUNNING),
         })?;
+        let (turn, mut abandoned) = (Arc::new(turn), CancelOnDrop::new(job.cancel.clone()));
+        let mut result = self.start_worker(job.clone(), Arc::clone(&turn)).await;
+        // A module has no effects, so a worker that crashed is simply started again. Once: then another host is better.
+        if result.as_ref().is_err_and(JoinError::is_panic) {
+            result = self.start_worker(job, turn).await;
+        }
+        abandoned.disarm();
+        result.unwrap_or_else(|error| Err(ExecutionError::Engine { reason: error.to_string() }))
+    }
+
+    fn start_worker(&self, job: Job, turn: Arc<Turn>) -> JoinHandle<Result<Execution, ExecutionError>> {
         let engine = Arc::clone(&self.engine);
-        let mut abandoned = CancelOnDrop::new(job.cancel.clone());
-        let work = supervise::spawn_blocking("task-engine", move || {
+        supervise::spawn_blocking("task-engine", move || {
             // The turn lasts as long as the work, also when nobody waits for it any more.
             let _turn = turn;
             engine.execute(Request {
@@ -86,10 +97,7 @@ impl Runner {
                 grants: &job.grants,
                 cancel: &job.cancel,
             })
-        });
-        let result = work.await;
-        abandoned.disarm();
-        result.unwrap_or_else(|error| Err(ExecutionError::Engine { reason: error.to_string() }))
+        })
     }
 }
 

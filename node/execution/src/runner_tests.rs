@@ -1,5 +1,6 @@
 //! Whose turn it is, how many wait, and what becomes of those nobody waits for.
 
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -104,4 +105,29 @@ async fn a_job_nobody_waits_for_is_stopped() {
     assert!(cancel.is_cancelled());
     // The only place is free again, long before the minute is over.
     assert!(runner.run(job(with_run("(i64.const 0)"), 1_000)).await.is_ok());
+}
+
+/// Crashes so many times; then it runs, and says that it was cancelled.
+struct Crashing(AtomicI32);
+
+impl TaskEngine for Crashing {
+    fn id(&self) -> &'static str {
+        "crashing"
+    }
+
+    fn check(&self, _: &[u8], _: &[HostFunction]) -> Result<(), ExecutionError> {
+        Ok(())
+    }
+
+    fn execute(&self, _: Request<'_>) -> Result<Execution, ExecutionError> {
+        assert!(self.0.fetch_sub(1, Ordering::Relaxed) <= 0, "planted");
+        Err(ExecutionError::Cancelled)
+    }
+}
+
+#[tokio::test]
+async fn a_worker_that_crashes_is_started_again_once_and_its_place_is_not_lost() {
+    let runner = Runner::new(Arc::new(Crashing(AtomicI32::new(3))), ROOMY, 1);
+    assert!(matches!(runner.run(job(Vec::new(), 1_000)).await, Err(ExecutionError::Engine { .. })));
+    assert!(matches!(runner.run(job(Vec::new(), 1_000)).await, Err(ExecutionError::Cancelled)));
 }

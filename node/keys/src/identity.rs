@@ -54,6 +54,8 @@ pub struct NodeIdentity {
 
 /// File of the account's key, in the folder with a node's keys.
 pub const ACCOUNT_KEY_FILE: &str = "account.key";
+/// File of the key that votes.
+pub const VALIDATOR_KEY_FILE: &str = "validator.key";
 
 impl NodeIdentity {
     /// Reads the keys in `dir`, making those that are missing (mode 0600).
@@ -71,7 +73,7 @@ impl NodeIdentity {
             transport_seed: load_or_create_seed(&dir.join("transport.key"))?,
             host_keys: HostKeys::open(dir, &account_seed)?,
             account_seed,
-            validator_seed: load_or_create_seed(&dir.join("validator.key"))?,
+            validator_seed: load_or_create_seed(&dir.join(VALIDATOR_KEY_FILE))?,
         })
     }
 
@@ -112,6 +114,12 @@ impl NodeIdentity {
     #[must_use]
     pub fn validator(&self) -> SecretKey {
         SecretKey::from_seed(*self.validator_seed)
+    }
+
+    /// Seals its agents' checkpoints. Made of the account's key, so that any backup opens them, however old.
+    #[must_use]
+    pub fn checkpoint_key(&self) -> Zeroizing<[u8; 32]> {
+        Zeroizing::new(blake3::derive_key("mesh30k checkpoint key v1", &self.account_seed[..]))
     }
 
     /// What this node signs with as a host: batches and receipts, its agents' part included.

@@ -60,6 +60,10 @@ rules! {
     SYNC_CHUNK = on_lane(lanes::SYNC, "sync: chunk", Stranger, (1_200, 8), "1 MiB read and sent");
     /// How the right to certify passed on.
     SYNC_VALIDATORS = on_lane(lanes::SYNC, "sync: validators", Stranger, (120, 2), "all hand-overs read and sent");
+    /// A copy of a checkpoint to keep, to verify or to give back.
+    CHECKPOINT = on_lane(lanes::CHECKPOINT, "checkpoint", Member, (240, 1), "a file of its own agent read or written, 32 MiB kept");
+    /// An order to heal, or what it would do.
+    HEAL = on_lane(lanes::HEAL, "heal", Member, (240, 4), "a look at memory; for an operator, checkpoints verified");
     /// Transactions for the pool.
     TX_SUBMIT = on_lane(lanes::TX, "tx: submit", Stranger, (30_000, ANY), "a place in the pool, for the fee");
     /// A registration that a validator is to pay for.

@@ -20,6 +20,11 @@ pub const EVENT: Lane = Lane::EVENT.only_from(Standing::Member);
 pub const CONTROL: Lane = Lane::CONTROL;
 /// Probes with known answers, suspicions, and the conflict logs.
 pub const CONFLICT: Lane = Lane::new("conflict").with_max_body_bytes(1 << 20).only_from(Standing::Member);
+/// Sealed checkpoints of agents: a state of 1 MiB and a log.
+pub const CHECKPOINT: Lane = Lane::new("checkpoint").with_max_body_bytes(2 << 20).only_from(Standing::Member);
+/// Orders to heal, and what a host did.
+pub const HEAL: Lane =
+    Lane::new("heal").with_max_body_bytes(128 << 10).with_max_request_bytes(1 << 10).only_from(Standing::Member);
 /// Task dispatch and receipts.
 pub const TASK: Lane = Lane::TASK.only_from(Standing::Member);
 /// Can this node be dialled?

@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration, LogRow, TrialAnswer, TrialRequest};
+use mesh30k_api::agents::{AttachAnswer, AttachedRow, CheckpointRow, Declaration, LogRow, TrialAnswer, TrialRequest};
 use mesh30k_api::work::Accepted;
 use mesh30k_core::attached::{AgentName, Offer, OfferKind};
 use mesh30k_ledger::types::{Hash, Uftns};
@@ -25,6 +25,8 @@ pub(super) fn routes() -> Routes {
         .get("/v1/agents/{name}/logs", logs, "What an agent did lately")
         .post("/v1/agents/{name}/trial", trial, "Try an agent")
         .post("/v1/agents/{name}/detach", detach, "Detach an agent")
+        .post("/v1/agents/{name}/forget", forget, "Detach an agent and drop its state")
+        .get("/v1/checkpoints", checkpoints, "What is kept of this node's agents, and who has copies")
 }
 
 async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
@@ -65,6 +67,16 @@ async fn detach(State(state): State<ApiState>, _: Owner, Segment(name): Segment<
     named(&state, name)?;
     state.member()?.seating.detach(name).await.map_err(|error| ApiError::internal(&error))?;
     Ok(Json(Accepted {}))
+}
+
+async fn forget(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+    let was_known = state.member()?.seating.forget(name).await.map_err(|error| ApiError::internal(&error))?;
+    let unknown = || ApiError::not_found(format!("nothing is kept of {name} here; see `mesh30k agent checkpoints`"));
+    was_known.then_some(Json(Accepted {})).ok_or_else(unknown)
+}
+
+async fn checkpoints(State(state): State<ApiState>, _: Owner) -> Answer<Vec<CheckpointRow>> {
+    Ok(Json(state.member()?.attached.checkpoints().rows()))
 }
 
 fn named(state: &ApiState, name: AgentName) -> Result<AttachedRow, ApiError> {

@@ -37,6 +37,7 @@ pub(super) async fn plan(
     State(state): State<ApiState>,
     Body(request): Body<PlanRequest>,
 ) -> Result<Json<PlanAnswer>, ApiError> {
+    state.member()?.mesh.await_successors(&request).await;
     let answer = state.member()?.arrival.plan(&request).await;
     Ok(Json(answer.map_err(|error| problem(&error))?))
 }

@@ -12,6 +12,7 @@ mod gov;
 mod guard;
 mod harness;
 mod health;
+mod heal;
 mod ledger;
 mod live;
 mod market;

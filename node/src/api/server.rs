@@ -46,6 +46,7 @@ pub(super) fn routes() -> Routes {
         .merge(event_routes())
         .merge(health::routes())
         .merge(ledger_routes())
+        .merge(super::heal::routes())
         .merge(market_routes())
         .merge(super::report::routes())
         .get("/v1/openapi.json", super::openapi::serve, "This description")

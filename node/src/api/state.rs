@@ -19,6 +19,7 @@ use mesh30k_grid::GridHandle;
 use crate::attached::{Attached, Seating, Tokens};
 use crate::conflicts::ConflictHandle;
 use crate::duties::DutyHandle;
+use crate::heal::Healer;
 use crate::mesh::MeshHandle;
 use crate::reachability::{Finding, Findings};
 use crate::tasks::TaskHandle;
@@ -33,6 +34,7 @@ pub struct Member {
     pub tasks: TaskHandle,
     pub conflicts: ConflictHandle,
     pub attached: Attached,
+    pub healer: Healer,
     pub seating: Seating,
     pub tokens: Tokens,
     /// What it does for the ledger by itself.

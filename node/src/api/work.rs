@@ -3,11 +3,16 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use mesh30k_api::work::{Accepted, Beat, DoneRequest, FailRequest, Job, ReadyAnswer};
+use mesh30k_api::journal::ChangeKind;
+use mesh30k_api::work::{
+    Accepted, Beat, DoneRequest, FailRequest, Job, ReadyAnswer, STATE_BYTES_MAX, StateRequest, SuperviseAnswer,
+    SuperviseRequest,
+};
 use mesh30k_core::attached::{LeaseId, OUTPUT_BYTES_MAX, Offer, WorkError};
 use mesh30k_core::council::SeatId;
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AgentId, Scope};
 use mesh30k_runtime::clock::wall_us;
+use mesh30k_runtime::supervise::spawn_blocking;
 
 use super::bearer::{Working, token};
 use super::extract::{Body, Params, Segment, Wait};
@@ -23,6 +28,8 @@ pub(super) fn routes() -> Routes {
         .post("/v1/work/{lease}/ready", ready, "Hand in a result, to act at T")
         .post("/v1/work/{lease}/done", done, "Hand in a result")
         .post("/v1/work/{lease}/fail", fail, "Give a job up")
+        .post("/v1/work/{lease}/state", keep_state, "Hand in the state that later jobs come with")
+        .post("/v1/work/supervise", supervise, "Ask whether a resident program is to be started anew")
 }
 
 /// A body is read and left aside: until then the server would not notice that the connection breaks.
@@ -90,6 +97,34 @@ async fn fail(
 ) -> Result<Json<Accepted>, ApiError> {
     state.member()?.attached.finish(agent, lease, Err(WorkError::Failed { reason: one_line(&reason), retry }))?;
     Ok(Json(Accepted {}))
+}
+
+async fn keep_state(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Segment(lease): Segment<LeaseId>,
+    Body(request): Body<StateRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    let (attached, bytes) = (state.member()?.attached.clone(), request.state.len());
+    if bytes > STATE_BYTES_MAX {
+        return Err(ApiError::too_large(format!("the state has {bytes} bytes, at most {STATE_BYTES_MAX} are kept")));
+    }
+    let kept = spawn_blocking("agent-state", move || attached.keep_state(agent, lease, request.state)).await;
+    let is_kept = kept.map_err(|_| ApiError::broken())?.map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(is_kept.then_some(Accepted {}).ok_or(WorkError::NoLease)?))
+}
+
+async fn supervise(
+    State(state): State<ApiState>,
+    Working(agent): Working,
+    Body(SuperviseRequest { ended }): Body<SuperviseRequest>,
+) -> Result<Json<SuperviseAnswer>, ApiError> {
+    let member = state.member()?;
+    if let Some(how) = &ended {
+        let reason = format!("its program has ended ({how}) and is started again");
+        member.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
+    }
+    Ok(Json(member.attached.supervise(agent, ended.as_deref()).ok_or(WorkError::Absent)?))
 }
 
 impl From<WorkError> for ApiError {

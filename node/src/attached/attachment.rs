@@ -10,6 +10,7 @@ use mesh30k_ledger::types::{AgentId, TimeMs};
 use mesh30k_runtime::clock;
 use serde::{Deserialize, Serialize};
 
+use super::supervision::Supervision;
 use super::tokens::TokenId;
 
 /// Lines of a log, the oldest forgotten first.
@@ -28,6 +29,7 @@ pub(super) struct Seat {
 pub(super) struct Attachment {
     pub(super) seat: Seat,
     pub(super) worker: Worker,
+    pub(super) supervision: Supervision,
     pub(super) log: VecDeque<LogRow>,
 }
 
@@ -38,9 +40,9 @@ pub fn one_line(text: &str) -> String {
 }
 
 impl Attachment {
-    pub(super) fn new(seat: Seat) -> Self {
+    pub(super) fn new(seat: Seat, log: VecDeque<LogRow>) -> Self {
         let worker = Worker::new(usize::from(seat.declared.slots), seat.declared.lease_ms.saturating_mul(1_000));
-        Self { seat, worker, log: VecDeque::new() }
+        Self { seat, worker, supervision: Supervision::default(), log }
     }
 
     pub(super) fn note(&mut self, text: &str) {

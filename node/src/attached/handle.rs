@@ -1,12 +1,13 @@
 //! Where those who offer work and the programs that ask for it meet. It has no task of its own: whoever waits looks at the clock.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_api::agents::{AttachedRow, LogRow};
-use mesh30k_api::work::Job;
+use mesh30k_api::work::{Job, SuperviseAnswer};
 use mesh30k_core::attached::{Done, LeaseId, Offer, Usage, WorkError};
 use mesh30k_core::heartbeat::AgentReport;
 use mesh30k_core::registry::AgentState;
@@ -17,7 +18,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::attachment::{Attachment, Seat};
+use super::store::FileError;
 use super::tokens::{TokenId, id_of};
+use crate::checkpoints::Checkpoints;
 
 /// How soon a lease that ran out is noticed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -28,6 +31,7 @@ pub struct Attached(Arc<Shared>);
 
 struct Shared {
     agents: Mutex<BTreeMap<AgentId, Attachment>>,
+    checkpoints: Checkpoints,
     /// Begins at the time of day, so that no lease of an earlier run comes again.
     next_lease: AtomicU64,
     changes: watch::Sender<()>,
@@ -48,10 +52,11 @@ struct Poll<'a> {
 }
 
 impl Attached {
-    pub(super) fn new(seats: Vec<Seat>) -> Self {
-        let agents = Mutex::new(seats.into_iter().map(|seat| (seat.agent, Attachment::new(seat))).collect());
+    pub(super) fn new(seats: Vec<Seat>, checkpoints: Checkpoints) -> Self {
+        let agents =
+            Mutex::new(seats.into_iter().filter_map(|seat| Some((seat.agent, resume(seat, &checkpoints)?))).collect());
         let next_lease = AtomicU64::new(clock::wall_us().unsigned_abs());
-        Self(Arc::new(Shared { agents, next_lease, changes: watch::Sender::new(()) }))
+        Self(Arc::new(Shared { agents, checkpoints, next_lease, changes: watch::Sender::new(()) }))
     }
 
     /// Offers work to an agent. Never waits.
@@ -59,6 +64,8 @@ impl Attached {
     /// # Errors
     /// [`WorkError::Absent`] or [`WorkError::Busy`].
     pub fn offer(&self, agent: AgentId, offer: Offer) -> Result<Pending, WorkError> {
+        // Work without its state would hand in a wrong one.
+        self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
         let lease = LeaseId(self.0.next_lease.fetch_add(1, Ordering::Relaxed));
         self.with(agent, |it| it.worker.offer(monotonic_us(), lease, offer)).ok_or(WorkError::Absent)??;
         self.0.changes.send_replace(());
@@ -71,12 +78,13 @@ impl Attached {
     /// [`WorkError::Busy`] when too many of its requests wait.
     pub async fn next(&self, token: &str, wait: Duration) -> Result<Option<Job>, WorkError> {
         let (token, mut changes) = (id_of(token), self.0.changes.subscribe());
-        self.with_token(token, |it| it.worker.begin_poll()).transpose()?;
+        self.with_token(token, |it| it.worker.begin_poll().map(|()| it.supervision.on_poll())).transpose()?;
         let poll = Poll { attached: self, token, is_answered: false };
         let lease = |it: &mut Attachment| {
             let (lease, offer) = it.worker.lease(monotonic_us())?;
             it.note(&format!("{} taken, {} bytes", offer.key.short(), offer.input.len()));
-            Some(Job { lease, lease_ms: it.seat.declared.lease_ms, offer })
+            let state = self.0.checkpoints.content(it.seat.agent)?.state.clone();
+            Some(Job { lease, lease_ms: it.seat.declared.lease_ms, state, offer })
         };
         let job = timeout(wait, async {
             loop {
@@ -126,6 +134,45 @@ impl Attached {
         finished.ok_or(WorkError::NoLease)?
     }
 
+    /// Keeps an agent's state; false when the lease is over, for then its successor may be at work. Blocks until it is on disk.
+    pub(crate) fn keep_state(&self, agent: AgentId, lease: LeaseId, state: String) -> Result<bool, FileError> {
+        self.0.checkpoints.set_state(agent, state, || self.beat(agent, lease, "").is_ok())
+    }
+
+    pub(crate) fn checkpoints(&self) -> &Checkpoints {
+        &self.0.checkpoints
+    }
+
+    /// An agent has its checkpoint again.
+    pub(crate) fn on_restored(&self, agent: AgentId) {
+        self.agents().retain(|id, it| {
+            *id != agent || resume(it.seat, &self.0.checkpoints).map(|resumed| it.log = resumed.log).is_some()
+        });
+    }
+
+    /// Answers the supervisor of a resident program, who may say how that has ended.
+    pub(crate) fn supervise(&self, agent: AgentId, ended: Option<&str>) -> Option<SuperviseAnswer> {
+        self.with(agent, |it| {
+            let now_us = monotonic_us();
+            if let Some(reason) = ended {
+                it.note(&format!("its program has ended: {reason}"));
+                it.worker.on_crash(now_us);
+                it.supervision.on_ended();
+                self.0.changes.send_replace(());
+            }
+            let restart = it.supervision.on_asked(now_us, it.worker.is_present(now_us));
+            SuperviseAnswer { has_started: it.supervision.has_started(), restart }
+        })
+    }
+
+    pub(crate) fn is_supervised(&self, agent: AgentId) -> bool {
+        self.with(agent, |it| it.supervision.is_supervised(monotonic_us())) == Some(true)
+    }
+
+    pub(crate) fn order_restart(&self, agent: AgentId) {
+        self.with(agent, |it| it.supervision.order_restart());
+    }
+
     /// The agent whose work this token opens.
     #[must_use]
     pub fn agent_of(&self, token: &str) -> Option<AgentId> {
@@ -155,11 +202,14 @@ impl Attached {
         self.with(agent, |it| it.log.iter().cloned().collect()).unwrap_or_default()
     }
 
-    /// Completes the heartbeats of attached agents. A seat that nobody has is offline.
+    /// Completes the heartbeats of attached agents. A seat that nobody has is offline, and so is one without its checkpoint.
     pub fn describe(&self, roster: &Roster, reports: &mut [AgentReport]) {
         for report in reports {
             if roster.agents.get(&report.agent).is_some_and(|it| it.capabilities.contains(Capabilities::ATTACHED))
-                && self.with(report.agent, |it| it.describe(monotonic_us(), report)).is_none()
+                && self
+                    .with(report.agent, |it| it.describe(monotonic_us(), report))
+                    .and(self.0.checkpoints.content(report.agent))
+                    .is_none()
             {
                 report.state = AgentState::Offline;
             }
@@ -175,11 +225,11 @@ impl Attached {
         let mut agents = self.agents();
         agents.retain(|_, it| seats.iter().any(|seat| seat.token == it.seat.token));
         for seat in seats {
-            agents.entry(seat.agent).or_insert_with(|| {
-                let mut attachment = Attachment::new(*seat);
-                attachment.worker.on_heard(monotonic_us());
-                attachment
-            });
+            if let Entry::Vacant(free) = agents.entry(seat.agent)
+                && let Some(attachment) = resume(*seat, &self.0.checkpoints)
+            {
+                free.insert(attachment).worker.on_heard(monotonic_us());
+            }
         }
         self.0.changes.send_replace(());
     }
@@ -195,6 +245,12 @@ impl Attached {
     fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, Attachment>> {
         self.0.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// An agent with the log of its checkpoint. Nothing if that is another name's: the seat is out of a backup, and was given away since.
+fn resume(seat: Seat, checkpoints: &Checkpoints) -> Option<Attachment> {
+    let kept = checkpoints.content(seat.agent).unwrap_or_default();
+    kept.name.is_none_or(|name| name == seat.declared.name).then(|| Attachment::new(seat, kept.log.clone().into()))
 }
 
 impl Pending {

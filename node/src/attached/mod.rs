@@ -7,6 +7,7 @@ mod events;
 mod handle;
 mod seating;
 pub(crate) mod store;
+mod supervision;
 mod tokens;
 
 pub use attachment::one_line;

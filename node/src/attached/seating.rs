@@ -1,5 +1,7 @@
-//! Attaching and detaching. The ledger forgets no agent, so one that was detached leaves its seat to the next of the same skill.
+//! Attaching and detaching. The ledger forgets no agent, so one that was detached leaves its seat to the next of the same skill, unless it
+//! left a state there.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use super::attachment::Seat;
 use super::handle::Attached;
 use super::store::{self, FileError};
 use super::tokens::{self, TokenError};
+use crate::checkpoints::Checkpoints;
 use crate::join::Registrar;
 
 const FILE: &str = "agents.json";
@@ -26,6 +29,8 @@ const LEASE_MS_MAX: u64 = 3_600_000;
 /// A registration may lose its nonce to another transaction of the node.
 const REGISTER_TRIES: usize = 3;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// So many pauses a seat is waited for whose checkpoint is being restored: it may be that of the name that comes.
+const RESTORE_PAUSES: usize = 20;
 
 /// Why an agent was not attached.
 #[derive(Debug, thiserror::Error)]
@@ -60,9 +65,15 @@ impl Seating {
     ///
     /// # Errors
     /// A file that can't be read.
-    pub fn open(folder: &Path, me: NodeId, ledger: LedgerHandle, registrar: Registrar) -> Result<Self, FileError> {
+    pub fn open(
+        folder: &Path,
+        me: NodeId,
+        ledger: LedgerHandle,
+        registrar: Registrar,
+        checkpoints: Checkpoints,
+    ) -> Result<Self, FileError> {
         let path = folder.join(FILE);
-        let attached = Attached::new(store::load(&path)?);
+        let attached = Attached::new(store::load(&path)?, checkpoints);
         Ok(Self { me, path, ledger, attached, registrar: Arc::new(Mutex::new(registrar)) })
     }
 
@@ -84,7 +95,7 @@ impl Seating {
         let slots: u64 = seats.iter().map(|seat| u64::from(seat.declared.slots)).sum();
         within("slots", u64::from(declared.slots), 1, SLOTS_MAX.saturating_sub(slots))?;
         within("lease_ms", declared.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
-        let agent = self.free_agent(&mut registrar, declared.skill, &seats).await?;
+        let agent = self.seat_for(&mut registrar, &declared, &seats).await?;
         let token = tokens::fresh()?;
         seats.push(Seat { agent, token: tokens::id_of(&token), declared });
         self.commit(&seats)?;
@@ -100,13 +111,60 @@ impl Seating {
         self.commit(&self.seats_without(name))
     }
 
-    async fn free_agent(
+    /// Drops the state and the log that a name left, and detaches it; false if there is nothing of that name.
+    ///
+    /// # Errors
+    /// A file that can't be written.
+    pub async fn forget(&self, name: AgentName) -> Result<bool, FileError> {
+        let _one_at_a_time = self.registrar.lock().await;
+        let agents = self.agents_called(name);
+        self.commit(&self.seats_without(name))?;
+        agents.iter().try_for_each(|agent| self.attached.checkpoints().reset(*agent, name))?;
+        Ok(!agents.is_empty())
+    }
+
+    fn agents_called(&self, name: AgentName) -> BTreeSet<AgentId> {
+        let seated = self.attached.seats().into_iter().map(|seat| (seat.agent, Some(seat.declared.name)));
+        let kept = self.attached.checkpoints().rows().into_iter().map(|row| (row.agent, row.name));
+        seated.chain(kept).filter(|(_, called)| *called == Some(name)).map(|(agent, _)| agent).collect()
+    }
+
+    /// The seat that the name had, else one without a state, else a new one.
+    async fn seat_for(
+        &self,
+        registrar: &mut Registrar,
+        declared: &Declaration,
+        taken: &[Seat],
+    ) -> Result<AgentId, AttachError> {
+        let checkpoints = self.attached.checkpoints();
+        let known = self.ledger.read(|state| seats_of(state, self.me, declared.skill))?;
+        let mut free = known.clone();
+        free.retain(|agent| taken.iter().all(|seat| seat.agent != *agent));
+        for _ in 0..RESTORE_PAUSES {
+            if free.iter().any(|agent| checkpoints.content(*agent).is_none()) {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+        if let Some(agent) = self.agents_called(declared.name).into_iter().find(|agent| free.contains(agent)) {
+            return Ok(agent);
+        }
+        let blank = free.into_iter().find(|agent| checkpoints.content(*agent).is_some_and(|it| it.state.is_empty()));
+        let agent = match blank {
+            Some(agent) => agent,
+            None => self.register(registrar, declared.skill, &known).await?,
+        };
+        checkpoints.reset(agent, declared.name)?;
+        Ok(agent)
+    }
+
+    async fn register(
         &self,
         registrar: &mut Registrar,
         skill: Skill,
-        taken: &[Seat],
+        known: &[AgentId],
     ) -> Result<AgentId, AttachError> {
-        let find = || self.ledger.read(|state| find_free(state, self.me, skill, taken));
+        let all = || self.ledger.read(|state| seats_of(state, self.me, skill));
+        let find = || all().map(|all| all.into_iter().rfind(|agent| !known.contains(agent)));
         let mut failure = "other registrations of this node came between; try again".to_owned();
         for _ in 0..REGISTER_TRIES {
             if let Some(agent) = find()? {
@@ -131,14 +189,14 @@ impl Seating {
     }
 }
 
-fn find_free(state: &dyn StateRead, me: NodeId, skill: Skill, taken: &[Seat]) -> Result<Option<AgentId>, StateError> {
-    let hosted = query::node(state, me)?.into_iter().flat_map(|node| node.agents).flat_map(|range| range.iter());
-    for agent in hosted.filter(|agent| taken.iter().all(|seat| seat.agent != *agent)) {
+fn seats_of(state: &dyn StateRead, me: NodeId, skill: Skill) -> Result<Vec<AgentId>, StateError> {
+    let mut seats = Vec::new();
+    for agent in query::node(state, me)?.into_iter().flat_map(|node| node.agents).flat_map(|range| range.iter()) {
         if query::agent(state, agent)?.is_some_and(|record| Skill::of(record.capabilities) == Some(skill)) {
-            return Ok(Some(agent));
+            seats.push(agent);
         }
     }
-    Ok(None)
+    Ok(seats)
 }
 
 fn within(field: &'static str, value: u64, min: u64, max: u64) -> Result<(), AttachError> {

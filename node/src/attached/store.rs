@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A file of agents or tokens that can't be used.
+/// A file of agents, tokens or checkpoints that can't be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{path} can't be {action}")]
 pub struct FileError {
@@ -16,6 +16,12 @@ pub struct FileError {
     action: &'static str,
     #[source]
     source: io::Error,
+}
+
+impl FileError {
+    pub(crate) fn unwritten(path: &Path, source: io::Error) -> Self {
+        Self { path: path.to_owned(), action: "written", source }
+    }
 }
 
 /// What a file holds; the default where there is none.
@@ -27,16 +33,20 @@ pub(crate) fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, File
     read.map_err(|source| FileError { path: path.to_owned(), action: "read (mend or remove it)", source })
 }
 
-/// On disk when it returns; a process that is killed leaves the old file or the new one.
 pub(crate) fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
+    replace(path, &serde_json::to_vec_pretty(value).map_err(|error| FileError::unwritten(path, error.into()))?)
+}
+
+/// On disk when it returns; a process that is killed leaves the old file or the new one.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let (draft, folder) = (path.with_extension("part"), path.parent().unwrap_or(path));
     let write = || {
         fs::create_dir_all(folder)?;
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-        file.write_all(&serde_json::to_vec_pretty(value)?)?;
+        file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&draft, path)?;
         File::open(folder)?.sync_all()
     };
-    write().map_err(|source| FileError { path: path.to_owned(), action: "written", source })
+    write().map_err(|source| FileError::unwritten(path, source))
 }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::clock::MeshClock;
 use super::freeze::FreezeHandle;
 use super::post::Postbox;
+use super::succession::Departures;
 use super::trends::SharedTrends;
 
 use crate::health::HealthHandle;
@@ -28,11 +29,12 @@ pub struct MeshHandle {
     sectors: SectorHandle,
     freezes: FreezeHandle,
     trends: SharedTrends,
+    pub(super) departures: Departures,
 }
 
 impl MeshHandle {
-    pub(super) const fn new(post: Postbox, sectors: SectorHandle, freezes: FreezeHandle, trends: SharedTrends) -> Self {
-        Self { post, sectors, freezes, trends }
+    pub(super) fn new(post: Postbox, sectors: SectorHandle, freezes: FreezeHandle, trends: SharedTrends) -> Self {
+        Self { post, sectors, freezes, trends, departures: Departures::default() }
     }
 
     /// The past of an agent; known at the voters of its sector, once they have looked.

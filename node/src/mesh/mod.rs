@@ -12,6 +12,7 @@ mod query;
 mod reports;
 mod service;
 mod status;
+mod succession;
 #[cfg(test)]
 mod tests;
 mod trends;

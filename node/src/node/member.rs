@@ -25,6 +25,7 @@ use super::NodeError;
 use crate::agents;
 use crate::api::Member;
 use crate::attached::{Attached, Seating, Tokens};
+use crate::checkpoints::{Checkpoints, OWN_FOLDER};
 use crate::duties::{self, DutyParts};
 use crate::health;
 use crate::join::{HostProfile, Registrar};
@@ -54,7 +55,8 @@ pub(super) fn start_member(
     let MemberParts { config, api, me, identity, groups, harness, metrics, grid, stop } = parts;
     let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
     let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
-    let seating = Seating::open(&data.attached(), me, ledger.clone(), registrar)?;
+    let checkpoints = Checkpoints::open(data.path().join(OWN_FOLDER), identity.checkpoint_key());
+    let seating = Seating::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?;
     let (attached, tokens) = (seating.attached().clone(), Tokens::open(&data.attached(), api)?);
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
     let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
@@ -74,6 +76,7 @@ pub(super) fn start_member(
     health::start(mesh.sectors(), ledger, data.path(), stop);
     let arrival = start_arrival(foundation, config, &mesh, host_key.clone(), harness)?;
     reports.set(arrival.clone());
+    let healer = crate::heal::start(data, ledger, &mesh, &attached, stop)?;
     attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
     serve_events(foundation, &arrival, stop)?;
@@ -101,7 +104,7 @@ pub(super) fn start_member(
         shutdown: stop.clone(),
     })?;
     let conflicts = crate::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
-    Ok((service, Member { mesh, arrival, tasks, conflicts, attached, seating, tokens, duties }))
+    Ok((service, Member { mesh, arrival, tasks, conflicts, attached, healer, seating, tokens, duties }))
 }
 
 fn start_arrival(

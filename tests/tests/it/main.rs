@@ -13,6 +13,7 @@ mod edges;
 mod fixtures;
 mod founding;
 mod health;
+mod healing;
 mod homes;
 mod join;
 mod lead_times;

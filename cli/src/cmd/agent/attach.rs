@@ -18,6 +18,7 @@ use super::attempt::Door;
 use super::model::{Model, short_name};
 use super::person::Person;
 use super::program::Program;
+use super::resident::Resident;
 use super::serve::Server;
 use super::{detach, tell, trial};
 use crate::exit::UsageError;
@@ -41,6 +42,9 @@ pub(crate) struct Attach {
     /// The program and its arguments.
     #[arg(last = true)]
     program: Vec<String>,
+    /// The program stays and speaks the work API, as the SDK does; it is started again when it ends.
+    #[arg(long, conflicts_with_all = ["model", "person", "manual", "timeout"])]
+    resident: bool,
     /// A model of Ollama, llama.cpp or vLLM on this machine.
     #[arg(long)]
     model: Option<String>,
@@ -118,6 +122,7 @@ impl Attach {
         // The first end counts.
         let (end, ends) = sync_channel(1);
         crate::signal::on_signal(end.clone(), End::Signal)?;
+        let resident = self.program().filter(|_| self.resident);
         let shared = (session.clone(), owner.clone(), Arc::clone(&server), end.clone());
         thread::spawn(move || {
             let (session, owner, server, end) = shared;
@@ -126,21 +131,37 @@ impl Attach {
                 Err(error) => drop(end.try_send(End::Failed(error))),
             }
         });
-        thread::scope(|scope| {
-            for _ in 0..declared.slots {
+        let (why, is_detached) = thread::scope(|scope| {
+            if let Some(program) = &resident {
                 scope.spawn(|| {
-                    server.serve();
-                    drop(end.try_send(End::Detached));
+                    let it = Resident::new(program, owner.base(), &attached.token, declared.slots, &server.is_leaving);
+                    drop(end.try_send(it.supervise().map_or_else(End::Failed, |()| End::Detached)));
                 });
+            } else {
+                for _ in 0..declared.slots {
+                    scope.spawn(|| {
+                        server.serve();
+                        drop(end.try_send(End::Detached));
+                    });
+                }
             }
             let why = ends.recv().unwrap_or(End::Signal);
             server.is_leaving.store(true, Ordering::Relaxed);
             // Once detached, the name may be another program's.
-            if matches!(why, End::Detached) || detach(&owner, name).is_ok() {
-                say(session, format!("{name} is detached"));
-            }
-            if let End::Failed(error) = why { Err(error) } else { Ok(()) }
-        })
+            let is_detached = matches!(why, End::Detached) || detach(&owner, name).is_ok();
+            (why, is_detached)
+        });
+        // Only now that its programs are dead: where nobody reads any more, printing ends this process.
+        if is_detached {
+            say(session, format!("{name} is detached"));
+        }
+        if let End::Failed(error) = why { Err(error) } else { Ok(()) }
+    }
+
+    fn program(&self) -> Option<Program> {
+        self.program
+            .split_first()
+            .map(|(path, arguments)| Program { path: path.clone(), arguments: arguments.to_vec() })
     }
 
     fn declaration(&self) -> Result<Declaration> {
@@ -167,8 +188,8 @@ impl Attach {
             say(session, format!("{wanted} is served at {}", model.server));
             return Ok(Some(Box::new(model)));
         }
-        Ok(match self.program.split_first() {
-            Some((path, arguments)) => Some(Box::new(Program { path: path.clone(), arguments: arguments.to_vec() })),
+        Ok(match self.program() {
+            Some(program) => Some(Box::new(program)),
             None if self.manual => None,
             None => Some(Box::new(Person::at_terminal())),
         })
@@ -180,6 +201,10 @@ impl Attach {
         trial::wait_listed(owner, row)?;
         if !self.no_trial {
             trial::run(session, owner, row, &self.trial, self.key.as_deref())?;
+            // A resident program may act at T, and would take a rehearsal for the real thing.
+            if !self.resident {
+                trial::rehearse(session, owner, row, &self.trial);
+            }
         }
         tell(session, row, |_| {
             line(format!("{name} is ready until Ctrl-C. In another terminal:"));

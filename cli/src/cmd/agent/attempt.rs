@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_api::work::{DoneRequest, FailRequest};
@@ -30,6 +30,7 @@ pub(super) struct Attempt {
     limit: SpanMs,
     is_over: Arc<AtomicBool>,
     log: Arc<Mutex<Vec<u8>>>,
+    state: Arc<Mutex<String>>,
 }
 
 /// A failure of this agent: another may fare better.
@@ -44,7 +45,12 @@ pub(super) fn refused(reason: impl Into<String>) -> FailRequest {
 
 impl Attempt {
     pub(super) fn begin(limit: SpanMs) -> Self {
-        Self { begun: monotonic(), limit, is_over: Arc::default(), log: Arc::default() }
+        Self { begun: monotonic(), limit, is_over: Arc::default(), log: Arc::default(), state: Arc::default() }
+    }
+
+    /// The agent's state: as the work came with it, until a door changes it.
+    pub(super) fn state(&self) -> MutexGuard<'_, String> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn end(&self) {

@@ -2,24 +2,35 @@
 
 use std::io::{self, Read, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
-use mesh30k_api::work::{DoneRequest, FailRequest};
+use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX};
 use mesh30k_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
+use mesh30k_testnet::process::die_with_parent;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 use super::attempt::{Answer, Attempt, Door, broke, refused};
+use super::state_file::StateFile;
 use crate::cmd::mcp::TOKEN_VARIABLE;
 
 /// The same for the same work, so that a program can have its effects once.
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
+/// Names the file with its state.
+const STATE_VARIABLE: &str = "MESH30K_WORK_STATE";
 
 pub(super) struct Program {
     pub(super) path: String,
     pub(super) arguments: Vec<String>,
+}
+
+/// What a program left that ended by itself.
+struct Run {
+    status: ExitStatus,
+    printed: Vec<u8>,
+    state: StateFile,
 }
 
 /// Each comes once, in any order.
@@ -33,23 +44,47 @@ const ENDS: usize = 3;
 
 impl Door for Program {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
+        let mut run = self.run(offer, attempt)?;
+        // Once: an input that kills it each time is better off with another agent.
+        if run.status.code().is_none() {
+            attempt.log(format!("its program was ended by {}, and is started again\n", run.status).as_bytes());
+            run = self.run(offer, attempt)?;
+        }
+        let Run { status, printed, state } = run;
+        let output = match (status.code(), String::from_utf8(printed)) {
+            (None, _) => Err(broke(format!("its program was ended by {status}"))),
+            (Some(0), Ok(output)) if output.is_empty() => Err(refused("its program printed nothing")),
+            (Some(0), output) => output.map_err(|_| refused("its program printed what is no UTF-8 text")),
+            (Some(code), _) => Err(refused(format!("its program ended with code {code}"))),
+        }?;
+        let unfit =
+            |_| broke(format!("its program left no UTF-8 text of at most {STATE_BYTES_MAX} bytes as its state"));
+        *attempt.state() = state.read().map_err(unfit)?;
+        Ok(DoneRequest { output: output.trim_end_matches('\n').to_owned(), usage: None })
+    }
+}
+
+impl Program {
+    /// In a group of its own, so that what it forks ends with it. It dies with the thread that starts it, however that ends.
+    pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
-        command.args(&self.arguments).env(KEY_VARIABLE, offer.key.to_string());
-        command.env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE);
-        // In a group of its own, so that what it forks ends with it.
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+        command.args(&self.arguments).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
+        die_with_parent(&mut command);
+        command
+    }
+
+    fn run(&self, offer: &Offer, attempt: &Attempt) -> Result<Run, FailRequest> {
+        let state = StateFile::create(&attempt.state());
+        let state = state.map_err(|error| broke(format!("its state can't be written to a temporary file: {error}")))?;
+        let mut command = self.command();
+        command.env(KEY_VARIABLE, offer.key.to_string()).env(STATE_VARIABLE, state.path());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| broke(format!("its program can't be started: {error}")))?;
         let ends = watch(&mut child, offer.input.clone(), attempt.clone());
         let printed = collect(&mut child, &ends, attempt);
         kill(&mut child);
         let status = child.wait().map_err(|error| broke(format!("its program can't be waited for: {error}")))?;
-        let output = String::from_utf8(printed?).map_err(|_| refused("its program printed what is no UTF-8 text"));
-        match (status.code(), output) {
-            (None, _) => Err(broke(format!("its program was ended by {status}"))),
-            (Some(0), Ok(output)) if output.is_empty() => Err(refused("its program printed nothing")),
-            (Some(0), output) => Ok(DoneRequest { output: output?.trim_end_matches('\n').to_owned(), usage: None }),
-            (Some(code), _) => Err(refused(format!("its program ended with code {code}"))),
-        }
+        Ok(Run { status, printed: printed?, state })
     }
 }
 
@@ -100,7 +135,7 @@ fn collect(child: &mut Child, ends: &Receiver<Ended>, attempt: &Attempt) -> Resu
     Ok(printed)
 }
 
-fn kill(child: &mut Child) {
+pub(super) fn kill(child: &mut Child) {
     // Both fail only for what is gone already.
     let _ = (kill_process_group(Pid::from_child(child), Signal::KILL), child.kill());
 }
@@ -124,11 +159,19 @@ mod tests {
     }
 
     #[test]
+    fn a_program_that_is_killed_is_started_again_without_what_it_half_wrote() {
+        let home = tempfile::tempdir().unwrap();
+        let script = "printf x >> $MESH30K_WORK_STATE; mkdir \"$(cat)/once\" && kill -9 $$; cat $MESH30K_WORK_STATE";
+        assert_eq!(ask(&shell(script), home.path().to_str().unwrap(), 60_000), Ok("x".to_owned()));
+    }
+
+    #[test]
     fn every_other_end_has_its_reason() {
         for (script, limit_ms, words, retry) in [
             ("yes; sleep 600", 60_000, "more than 524288 bytes", false),
             ("true", 60_000, "printed nothing", false),
             ("printf '\\303'", 60_000, "no UTF-8", false),
+            ("head -c 1048577 /dev/zero > $MESH30K_WORK_STATE; echo a", 60_000, "1048576 bytes", true),
             ("echo a; exit 3", 60_000, "code 3", false),
             ("printf hal; kill -9 $$", 60_000, "signal", true),
             ("echo a; sleep 600", 200, "no answer within", true),

@@ -6,12 +6,12 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::client::{ApiClient, ClientError};
-use mesh30k_api::work::{Accepted, Beat, Job};
+use mesh30k_api::work::{Accepted, Beat, Job, StateRequest};
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_terminal::millis;
 
-use super::attempt::{Answer, Attempt, Door};
+use super::attempt::{Answer, Attempt, Door, broke};
 use crate::output::note;
 
 /// Within the client's own patience.
@@ -55,10 +55,17 @@ impl Server {
 
     fn work(&self, job: &Job) {
         let (attempt, begun_us) = (&Attempt::begin(self.limit), monotonic_us());
+        attempt.state().clone_from(&job.state);
         let answer = thread::scope(|scope| {
             let (_working, ended) = sync_channel(0);
             scope.spawn(move || self.renew(job, attempt, &ended));
-            self.door.answer(&job.offer, attempt)
+            let done = self.door.answer(&job.offer, attempt)?;
+            let state = std::mem::take(&mut *attempt.state());
+            if state != job.state {
+                let kept = self.client.post(&format!("/v1/work/{}/state", job.lease), &StateRequest { state });
+                let Accepted {} = kept.map_err(|error| broke(format!("its state was not taken: {error}")))?;
+            }
+            Ok(done)
         });
         let took = millis(monotonic_us().saturating_sub(begun_us));
         let said = match (deliver(&self.client, job, &answer), answer) {

@@ -43,7 +43,7 @@ pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
     Ok(())
 }
 
-/// One task and one event. The task is paid by `key`, or by the demo account of a local network; else by nobody.
+/// One task, paid by `key`, or by the demo account of a local network; else by nobody.
 pub(super) fn run(
     session: &Session,
     owner: &ApiClient,
@@ -70,9 +70,12 @@ pub(super) fn run(
     };
     say(session, format!("  answer   {}", shown(&answer.output)));
     say(session, format!("  price    {} for {}, {how}", answer.price_uftns, millis(answer.wall_us)));
-    // It has shown that it works: an event that it misses is no reason to detach it.
-    say(session, format!("  event    {}", event(owner, row, input).unwrap_or_else(|error| error.to_string())));
     Ok(())
+}
+
+/// One event. The agent has shown that it works: missing this is no reason to detach it.
+pub(super) fn rehearse(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) {
+    say(session, format!("  event    {}", event(owner, row, input).unwrap_or_else(|error| error.to_string())));
 }
 
 /// A council of one.

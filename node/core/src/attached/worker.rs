@@ -144,6 +144,17 @@ impl Worker {
         self.outcomes.remove(&id);
     }
 
+    /// The program is known to be dead: nobody waits for its leases to run out.
+    pub fn on_crash(&mut self, now_us: u64) {
+        self.present_until_us = now_us;
+        for (_, stage) in self.open.values_mut() {
+            if let Stage::Leased { until_us, .. } = stage {
+                *until_us = now_us;
+            }
+        }
+        self.expire(now_us);
+    }
+
     fn expire(&mut self, now_us: u64) {
         let is_present = self.is_present(now_us);
         let overdue = self.open.iter().filter_map(|(id, (offer, stage))| match *stage {

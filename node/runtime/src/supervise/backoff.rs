@@ -1,26 +1,26 @@
-//! How soon a loop that broke is begun again.
+//! How soon a loop or a program that broke is begun again.
 
 use std::time::Duration;
 
 use mesh30k_ledger::types::TimeMs;
 
-/// After the first panic.
+/// After the first crash.
 const FIRST_MS: u64 = 100;
 /// After many.
 const LONGEST_MS: u64 = 30_000;
 /// A loop that ran for so long begins with the shortest pause again.
 const WELL_AFTER_MS: u64 = 60_000;
 
-/// Twice the pause after each panic that follows soon after the one before.
+/// Twice the pause after each crash that follows soon after the one before.
 #[derive(Debug, Default)]
-pub(super) struct Backoff {
+pub struct Backoff {
     /// The last pause, and when it was over.
     last: Option<(u64, TimeMs)>,
 }
 
 impl Backoff {
-    /// The pause after a panic at `now`.
-    pub(super) fn after_panic(&mut self, now: TimeMs) -> Duration {
+    /// The pause after a crash at `now`.
+    pub fn after_crash(&mut self, now: TimeMs) -> Duration {
         let pause_ms = match self.last {
             Some((last_ms, over)) if now.since_ms(over) < WELL_AFTER_MS => last_ms.saturating_mul(2).min(LONGEST_MS),
             _ => FIRST_MS,
@@ -42,14 +42,14 @@ mod tests {
             let (mut backoff, mut now, mut last) = (Backoff::default(), TimeMs(5), Duration::ZERO);
             for ran_ms in &runs_ms {
                 now = now.plus_ms(*ran_ms);
-                let pause = backoff.after_panic(now);
+                let pause = backoff.after_crash(now);
                 prop_assert!(pause >= last && pause <= Duration::from_millis(LONGEST_MS));
                 prop_assert!(pause > last || pause == Duration::from_millis(LONGEST_MS));
                 now = now.plus_ms(pause.as_millis() as u64);
                 last = pause;
             }
             // One that was well for a while is a loop like any other.
-            prop_assert_eq!(backoff.after_panic(now.plus_ms(WELL_AFTER_MS)), Duration::from_millis(FIRST_MS));
+            prop_assert_eq!(backoff.after_crash(now.plus_ms(WELL_AFTER_MS)), Duration::from_millis(FIRST_MS));
         }
     }
 }

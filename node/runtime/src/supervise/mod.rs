@@ -22,10 +22,10 @@ use futures::future::BoxFuture;
 use prometheus::{IntCounterVec, Opts};
 use tokio::task::JoinHandle;
 
-use self::backoff::Backoff;
 use self::task::{Label, Named, Then};
 use crate::{clock, output};
 
+pub use self::backoff::Backoff;
 pub use self::task::{Running, names, plant_panic};
 
 /// Exit code of a process that ended because a part of it broke. It can be started again at once.
@@ -87,7 +87,7 @@ pub fn spawn_restarted<S: Send + 'static>(
             if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
                 return;
             }
-            let pause = backoff.after_panic(clock::monotonic());
+            let pause = backoff.after_crash(clock::monotonic());
             tracing::warn!(task = name, ?pause, "it begins anew");
             tokio::time::sleep(pause).await;
         }

@@ -1,0 +1,90 @@
+//! Programs and nodes crash, disks rot and are lost; the book's procedures are followed.
+
+mod procedures;
+mod soak;
+mod state;
+
+use std::fs;
+use std::time::Duration;
+
+use mesh30k_api::agents::{TrialAnswer, TrialRequest};
+use mesh30k_api::client::ApiClient;
+use mesh30k_api::heal::HealReport;
+use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::wait_until;
+use rustix::process::{Pid, Signal, kill_process};
+
+const CHECKPOINTS: &str = include_str!("../../../../docs/operating/checkpoints.md");
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+fn blocks(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1.trim_end())
+}
+
+fn block(words: &str) -> &'static str {
+    blocks(CHECKPOINTS).find(|block| block.contains(words)).unwrap_or_else(|| panic!("no block has `{words}`"))
+}
+
+/// The shell of a node's owner.
+fn shell_at(mesh: &TestMesh, number: u32) -> Shell {
+    let node = mesh.node(number);
+    let shell = Shell::of(node.config.parent().unwrap(), mesh).with("MESH30K_API", &node.api_url());
+    shell.with("CONFIG", node.config.to_str().unwrap())
+}
+
+/// Pastes a block until it ends well, as a person would while the mesh settles.
+#[track_caller]
+fn paste(shell: &Shell, block: &str) -> String {
+    wait_until(block, WAIT_MAX, || match shell.paste("pasted", block).ended() {
+        answer if answer.code == Some(0) => Ok(answer.stdout),
+        answer => Err(format!("{answer:?}")),
+    })
+}
+
+/// The book's resident program; each of its processes notes its id.
+fn attach_counter(shell: &Shell) -> Background {
+    let noting = "import os\nwith open('pids', 'a') as pids: print(os.getpid(), file=pids)\n";
+    fs::write(shell.home().join("counter.py"), format!("{noting}{}", block("@agent("))).unwrap();
+    let attached = shell.paste("counter", &format!("mesh30k agent sdk > mesh30k.py\nexec {}", block("--resident")));
+    attached.wait_for("is agent");
+    attached
+}
+
+/// The processes that a file names and that still run.
+fn living(shell: &Shell, file: &str) -> Vec<u32> {
+    let runs = |pid: &u32| fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
+    let pids = fs::read_to_string(shell.home().join(file)).unwrap_or_default();
+    pids.split_whitespace().map(|pid| pid.parse().unwrap()).filter(runs).collect()
+}
+
+#[track_caller]
+fn only_counter(shell: &Shell) -> u32 {
+    let pids = living(shell, "pids");
+    assert_eq!(pids.len(), 1, "one instance is to live: {pids:?}");
+    pids[0]
+}
+
+fn signal(pid: u32, signal: Signal) {
+    kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal).unwrap();
+}
+
+/// What an agent answers, as soon as it does.
+#[track_caller]
+fn ask(mesh: &TestMesh, number: u32, name: &str) -> String {
+    let (path, trial) = (format!("/v1/agents/{name}/trial"), TrialRequest { input: String::new() });
+    let once = || ApiClient::new(&mesh.node(number).api_url()).as_owner()?.post::<_, TrialAnswer>(&path, &trial);
+    wait_until(&format!("{name} answers"), WAIT_MAX, || once().map_err(|error| error.to_string())).output
+}
+
+/// Heals from all these shells at once.
+fn heal<const N: usize>(shells: [&Shell; N], arguments: &str) -> [HealReport; N] {
+    let running = shells.map(|shell| shell.paste("heal", &format!("exec mesh30k heal {arguments} --json")));
+    running.map(Background::ended).map(|it| serde_json::from_str(&it.stdout).unwrap_or_else(|_| panic!("{it:?}")))
+}
+
+/// How many steps say these words.
+fn saying(reports: &[HealReport], words: &str) -> usize {
+    let steps = reports.iter().flat_map(|report| &report.steps);
+    steps.filter(|step| format!("{} {}", step.subject, step.detail).contains(words)).count()
+}
