@@ -213,6 +213,8 @@ impl Worker {
                         return false;
                     }
                     if *self.reach.borrow_and_update() == Reach::Up {
+                        // A node that starts connects a moment before it serves its lanes: that is not to cost the longest pause.
+                        self.backoff.reset();
                         return true;
                     }
                 }
