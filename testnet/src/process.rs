@@ -7,7 +7,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use mesh30k_runtime::supervise::die_with_parent;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// How long a node may take to leave cleanly before it is killed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -194,14 +195,5 @@ impl Drop for NodeProcess {
         if self.ended().is_none() {
             self.kill();
         }
-    }
-}
-
-/// Has the system kill a child when the thread that started it is gone.
-#[allow(unsafe_code)]
-pub fn die_with_parent(command: &mut Command) {
-    // SAFETY: the closure runs between fork and exec and makes one async-signal-safe system call; it allocates nothing.
-    unsafe {
-        command.pre_exec(|| set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into));
     }
 }

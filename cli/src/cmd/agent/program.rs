@@ -9,7 +9,7 @@ use std::thread;
 use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX};
 use mesh30k_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
-use mesh30k_testnet::process::die_with_parent;
+use mesh30k_runtime::supervise::die_with_parent;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 use super::attempt::{Answer, Attempt, Door, broke, refused};

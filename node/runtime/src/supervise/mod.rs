@@ -10,6 +10,7 @@
 #![expect(clippy::disallowed_methods, reason = "the one place that begins tasks and threads")]
 
 mod backoff;
+mod child;
 mod task;
 
 use std::fmt::Display;
@@ -26,6 +27,7 @@ use self::task::{Label, Named, Then};
 use crate::{clock, output};
 
 pub use self::backoff::Backoff;
+pub use self::child::die_with_parent;
 pub use self::task::{Running, names, plant_panic};
 
 /// Exit code of a process that ended because a part of it broke. It can be started again at once.
