@@ -9,7 +9,7 @@ use crate::Cli;
 use crate::exit::UsageError;
 use crate::output::{json, line, note};
 use crate::say::{Grammar, Meaning};
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 
 const SENTENCE_BYTES_MAX: usize = 1_000;
 const SUGGESTIONS: usize = 3;
@@ -52,6 +52,11 @@ impl Say {
             return Ok(());
         }
         note(format_args!("$ {meaning}"));
+        let needs_own_key = meaning.arguments.iter().skip(1).any(|word| word == NODE_KEY);
+        ensure!(
+            !needs_own_key || session.account(NODE_KEY).is_ok(),
+            UsageError("no node has joined here, so say who you are with --key".into())
+        );
         if let crate::Command::Freeze(freeze) = &command {
             note(format_args!("It lasts {}, unless it is thawed.", freeze.span()));
         }

@@ -156,7 +156,7 @@ impl Grammar {
         });
         let help = help.to_lowercase();
         let weighted: [(usize, Vec<&str>); 3] = [
-            (3, name.split([' ', '-']).collect()),
+            (4, name.split([' ', '-']).collect()),
             (3, leading.flatten().copied().collect()),
             (1, help.split(|letter: char| !letter.is_alphabetic()).collect()),
         ];

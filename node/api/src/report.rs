@@ -79,8 +79,9 @@ impl KeyFigures {
         let counted = self.rows.iter().filter(|row| row.met.is_some()).count();
         let missed = self.rows.iter().filter(|row| row.met == Some(false));
         let missed: Vec<String> = missed.map(|row| format!("{} {}", row.label, row.value_text())).collect();
+        let gap = if self.silent.is_empty() { "" } else { " (without nodes that did not answer)" };
         if counted == 0 {
-            return "nothing counted yet".to_owned();
+            return format!("nothing counted yet{gap}");
         }
         let mut text = format!("{} met", counted - missed.len());
         if counted < self.rows.len() {
@@ -89,7 +90,7 @@ impl KeyFigures {
         if !missed.is_empty() {
             text += &format!("; missed: {}", missed.join(", "));
         }
-        text
+        text + gap
     }
 }
 

@@ -43,7 +43,7 @@ impl Slow {
         let headings = ["agent", "cluster", "node", "needs", "of that", "goes to", "tasks"];
         table(&headings, &[0, 2, 3, 4], agents.iter().map(cells).collect());
         line(if agents.iter().any(|row| row.is_routed_around) {
-            "The mesh routes around them by itself, until they are quick again."
+            "Who is too slow is routed around without an order, until it is quick again."
         } else {
             "None is too slow for tasks; who becomes so is routed around without an order."
         });

@@ -19,7 +19,7 @@ const SCHEDULED_ABOVE_US: i64 = 5_000_000;
 pub struct DispatchedEvent {
     id: EventId,
     sent_at: TimeUs,
-    /// None where there is no common instant.
+    /// None unless it is held: no other strategy promises the window.
     target: Option<TimeUs>,
     is_cascade: bool,
 }
@@ -31,7 +31,7 @@ pub struct EventOutcome {
     pub(super) around_target: Option<LastEvent>,
 }
 
-/// How an event with a common instant arrived.
+/// How a held event arrived.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct LastEvent {
     pub id: EventId,
@@ -44,7 +44,7 @@ impl DispatchedEvent {
     /// An event that its orchestrator sent at `sent_at`; none of one that ends above the agents.
     #[must_use]
     pub fn new(event: &Event, sent_at: TimeUs) -> Option<Self> {
-        let target = (event.strategy != Strategy::AtOnce).then_some(event.target);
+        let target = (event.strategy == Strategy::Hold).then_some(event.target);
         let is_cascade = event.kind == Verb::Act && event.target.since_us(sent_at) <= SCHEDULED_ABOVE_US;
         (event.reach == Reach::Agents).then_some(Self { id: event.id, sent_at, target, is_cascade })
     }

@@ -41,6 +41,7 @@ fn an_event_counts_over_everybody_enrolled_and_only_for_what_it_promised() {
     let read = |event: Event| values(&outcome(&event).unwrap().counts);
     assert_eq!(read(cascade(1)), [Some(0), Some(800_000), Some(500_000), Some(30_000), None, Some(1_000), None, None]);
     assert_eq!(read(Event { strategy: Strategy::AtOnce, ..cascade(1) })[1], None, "no instant, no window");
+    assert_eq!(read(Event { strategy: Strategy::Throw, ..cascade(1) })[1], None);
     assert_eq!(read(cascade(60))[5], None, "scheduled, not slow");
     assert!(outcome(&Event { reach: Reach::Clusters, ..cascade(1) }).is_none());
 }

@@ -247,7 +247,6 @@ impl Metrics {
         }
     }
 
-    /// Sets how many groups or clusters this node leads; `role` is a constant of the program ("validator", "coordinator",
     /// Notes the verdict on a key figure; without one it has no series.
     pub fn set_target_met(&self, figure: &str, met: Option<bool>) {
         match met {
@@ -256,6 +255,7 @@ impl Metrics {
         }
     }
 
+    /// Sets how many groups or clusters this node leads; `role` is a constant of the program ("validator", "coordinator",
     /// "lead").
     pub fn set_leads(&self, role: &'static str, number: i64) {
         self.leads.with_label_values(&[role]).set(number);

@@ -8,6 +8,7 @@ use mesh30k_api::proposals::ProposalRow;
 use mesh30k_api::report::FigureReport;
 use mesh30k_api::status::Status;
 use mesh30k_config::NetworkDescription;
+use mesh30k_core::health::Mode;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_terminal::{grouped, percent};
 
@@ -34,8 +35,11 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) fn render(&self) -> String {
         let status = &self.status;
-        let event =
-            self.report.last_event.as_ref().map_or_else(|| hint("No event was counted yet."), histogram::render);
+        let event = self
+            .report
+            .last_event
+            .as_ref()
+            .map_or_else(|| hint("The nodes that answered know of no event held to T."), histogram::render);
         let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("not known"));
         let nodes =
             html!("<h3>By reachability</h3>{}<h3>By version</h3>{}", self.nodes_by(|node| node.reach()), versions);
@@ -66,6 +70,8 @@ impl Snapshot {
             ("bad", "This node sees no new blocks".to_owned())
         } else if let Some(freeze) = status.freezes.first() {
             ("frozen", format!("Frozen: {} until {}, “{}”", freeze.scope, utc(freeze.until), freeze.reason))
+        } else if let Some(mode) = status.health.mode.filter(|mode| *mode != Mode::Full) {
+            ("warn", format!("Mode {mode}: {} of {} agents are there", status.health.active, status.health.counted))
         } else {
             ("good", "The chain is running".to_owned())
         };
