@@ -52,7 +52,7 @@ export function index(layout) {
 export function arrange(mesh, width, height, label, pitchMax) {
   const largest = Math.max(1, ...mesh.clusters.map((cluster) => cluster.agents.length));
   const most = Math.max(1, ...mesh.sectors.map((sector) => sector.clusters.length));
-  const across = Math.ceil(Math.sqrt(largest * 1.2));
+  const across = mesh.clusters.length === 1 ? Math.min(largest, 15) : Math.ceil(Math.sqrt(largest * 1.2));
   const down = Math.ceil(largest / across);
   const at = (pitch, limit) => fit({ pitch, across, down, most, sectors: mesh.sectors.length, width, height: limit, label });
   let first;
@@ -61,11 +61,13 @@ export function arrange(mesh, width, height, label, pitchMax) {
   for (let pitch = pitchMax; pitch >= Math.max(2, (first?.pitch ?? 0) * 0.75); pitch -= 1) {
     const found = at(pitch, height);
     first ??= found;
-    const waste = found && (found.gaps ? Infinity : found.height / pitch ** 2);
-    if (found && (!best || waste < best.waste)) best = { ...found, waste };
+    if (!found) continue;
+    const waste = found.gaps ? Infinity : found.height / pitch ** 2;
+    if (!best || waste < best.waste) best = { ...found, waste };
   }
   // Larger than any mesh the ledger allows on this screen: it is as high as it has to be.
   const plan = best ?? at(2, Infinity);
+  if (!plan) return undefined;
   // What is left of the width goes between the sectors, within reason.
   const more = plan.columns > 1 ? Math.min(2 * plan.street, Math.floor((width - plan.width) / (plan.columns - 1))) : 0;
   return { ...plan, street: plan.street + more, width: plan.width + more * (plan.columns - 1), height: plan.height + more * (plan.lines - 1) };

@@ -1,7 +1,7 @@
 // The last event and the ones before it: how close to T everybody was.
 
 import { CLASSES } from './mesh.js';
-import { at, clock, count, draw, element, percent, plural, say, sentence, shape } from './text.js';
+import { at, clock, count, draw, element, percent, plural, say, shape, span } from './text.js';
 
 /**
  * Edges of the bars, in microseconds: equally wide around T, so that their heights can be compared. Each is an edge of the node's own
@@ -11,8 +11,8 @@ const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000,
 /** The same for a phone. */
 const COARSE = [-10000, -5000, 0, 5000, 10000];
 const COARSE_BELOW_PX = 760;
-const HELD = 'Held: those who were asked got ready early and waited for T.';
-const THROWN = 'Thrown: sent so as to land at T, with nobody waiting for it. Holding is more precise.';
+const HELD = 'Held: those who were asked got ready early and waited for T';
+const THROWN = 'Thrown: sent so as to land at T, which is less precise than holding until T';
 const BAND_US = 10000;
 const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
@@ -20,10 +20,12 @@ const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 let events = [];
 /** The event that somebody chose to see; without one it is the last that is over. */
 let picked;
+let now = 0;
 
 /** @param {Api['EventReport']} event */
 const isGood = (event) => event.estimated_within_10ms > 0.9 * event.enrolled;
 const last = () => events.find((one) => one.state === 'complete') ?? events[0];
+const current = () => events.find((one) => one.event === picked) ?? last();
 
 /** @param {Api['EventReport'][]} news */
 export function show(news) {
@@ -31,20 +33,25 @@ export function show(news) {
   render();
 }
 
+/** How long ago it was, lest it be taken for how things are. */
+export function age(us) {
+  now = us;
+  const target = current()?.at_us;
+  say(at('event-sum'), !target ? '' : target > now ? `T is at ${clock(target)}` : `T was ${span((now - target) / 1e6)} ago`);
+}
+
 function render() {
-  const event = events.find((one) => one.event === picked) ?? last();
+  const event = current();
+  age(now);
   if (!event) {
     draw(at('event-strip'), 'none', () => []);
-    say(at('event-sum'), '');
     draw(at('event-body'), 'none', () =>
-      element('p', { class: 'hint' }, 'An event has every agent act at one instant, T. None was started at this node since it began to run.'));
+      element('p', { class: 'hint' }, 'An event has every agent act at one instant, T. None was started here yet.'));
     return;
   }
   const isOver = event.state === 'complete';
-  say(at('event-sum'), `T was ${clock(event.at_us)}`);
   if (!isOver) {
     const words = { planned: 'It is on its way down the tree.', running: 'T has passed; the answers are being summed up.', cancelled: 'It was called off.' };
-    say(at('event-sum'), `T ${event.state === 'planned' ? 'is' : 'was'} ${clock(event.at_us)}`);
     draw(at('event-body'), [event.event, event.state], () => element('p', { class: 'hint' }, `${plural(event.enrolled, 'agent')} meant. ${words[event.state] ?? ''}`));
   } else {
     const width = at('event-body').clientWidth;
@@ -63,7 +70,7 @@ function headline(event) {
   return element('p', { class: 'headline', 'data-severity': isGood(event) ? 'none' : 'warn' },
     element('b', {}, percent(event.estimated_within_10ms, event.enrolled)),
     element('span', {}, `${count(event.estimated_within_10ms)} of ${plural(event.enrolled, 'agent')} acted within 10 ms of T, as the mesh estimates it.`,
-      element('small', {}, event.thrown ? THROWN : HELD, ' ', sentence(rest))));
+      element('small', {}, event.thrown ? THROWN : HELD, rest && ` (${rest})`, '.')));
 }
 
 /**

@@ -10,15 +10,15 @@ const words = (name) => name.replaceAll('_', ' ');
 export function show({ status: { conflicts, health, key_figures: figures }, journal }) {
   const breakers = health.breakers.map(({ scope, state }) => `${scopeName(scope)} ${words(state)}`);
   facts(at('health-facts'), [
-    ['Mode', words(health.mode ?? 'forming')],
+    ['Mode', health.mode === 'full' ? 'full service' : words(health.mode ?? 'forming')],
     ['Cut off by a breaker', some(breakers) || 'nothing'],
-    ['Nodes down', some(health.down) || 'none'],
+    ['Down', some(health.down.map((node) => `node ${node}`)) || 'no node'],
     ['Conflicts', conflicts.logged ? `${count(conflicts.open)} open of ${count(conflicts.logged)}` : 'none'],
     ['In quarantine', conflicts.quarantined ? plural(conflicts.quarantined, 'agent') : null],
   ]);
   const changes = journal.slice(0, CHANGES);
   draw(at('journal'), changes, () => changes.map(change));
-  say(at('figures-sum'), figures.sectors.length ? `sector ${some(figures.sectors)}, last 24 hours` : '');
+  say(at('figures-sum'), figures.sectors.length ? `last 24 hours, ${plural(figures.sectors.length, 'sector')}` : '');
   draw(at('figures'), figures.rows.map((row) => [row.value, row.met]),
     () => (figures.rows.length ? figures.rows.map(figure) : element('li', { class: 'hint' }, 'Nothing is counted yet.')));
 }

@@ -15,6 +15,7 @@ follow({
   state(news) {
     for (const panel of [bar, own, votes, health, carbon]) panel.show(news);
     panels.ledger(news);
+    event.age(news.now_us);
     mesh.catchUp();
   },
   mesh(news) {

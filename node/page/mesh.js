@@ -85,6 +85,7 @@ function arrangeAgain() {
   const label = mesh.sectors.length > 1 && mesh.sectors.length <= NAMED_SECTORS ? LABEL_PX : 0;
   const largest = mesh.agents > 60 ? 34 : 60;
   plan = arrange(mesh, Math.floor(width * scale), Math.floor(height * scale), Math.round(label * scale), Math.round(largest * scale));
+  if (!plan) return;
   paint = painter(canvas, mesh, plan, palette());
   canvas.style.width = `${plan.width / scale}px`;
   canvas.style.height = `${plan.height / scale}px`;
@@ -95,7 +96,7 @@ function arrangeAgain() {
 function redraw() {
   paint?.(live.cells, (sector) => live.sources[sector] !== 'copy');
   const sums = tally(live.cells);
-  say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} are up`);
+  say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} are up${sums.frozen ? `, ${count(sums.frozen)} frozen` : ''}`);
   legend(sums);
   inspect();
 }
@@ -126,10 +127,10 @@ function legend(sums) {
   const isPartly = live.sources.some((source) => source !== 'copy');
   draw(at('legend'), [shown, isPartly], () => [
     ...shown.map(([state, word, sum]) =>
-      element('li', { 'data-state': state }, element('i', { 'aria-hidden': 'true' }), `${word} `, element('b', {}, count(sum)),
-        state === 'works' ? element('span', { class: 'ramp' }, 'answers in 2 ms', element('i', { 'aria-hidden': 'true' }), '2 s') : null)),
+      element('li', { 'data-state': state }, element('i', { 'aria-hidden': 'true' }), `${word} `, element('b', {}, count(sum)))),
     isPartly ? element('li', {}, 'Paler: counted, not known one by one') : null,
-  ].filter(Boolean));
+    element('li', { class: 'ramp' }, 'Time to answer: 2 ms', element('i', { 'aria-hidden': 'true' }), '2 s'),
+  ]);
 }
 
 /** A button over each sector: a hundred stops for a keyboard, where thirty thousand would be none. */

@@ -9,6 +9,8 @@ import { at, command, commandLine, draw, element, say, scopeName, sentence } fro
 
 /** A preview is asked for when the typing has paused so long. */
 const TYPING_MS = 200;
+/** And again while it is refused: the mesh may only be getting ready. */
+const RETRY_MS = 3000;
 const NOTICE_MS = 8000;
 
 const [dialog, form, go] = [at('order'), at('order-form'), at('order-go')];
@@ -23,7 +25,7 @@ let noticeTimer = 0;
 
 const kind = () => KINDS[given.order];
 const keys = () => signer?.keys.filter((key) => key.is_operator || kind().isForAll).map((key) => key.name) ?? [];
-const options = (select, values, name = String) => select.replaceChildren(...values.map((value) => element('option', { value }, name(value))));
+const options = (select, values, name = (value) => value) => select.replaceChildren(...values.map((value) => element('option', { value }, name(value))));
 
 export function ask(data) {
   given = { ...data };
@@ -77,6 +79,7 @@ async function preview(values, mine) {
     tell(said);
   } catch (error) {
     if (mine === turn) tell(sentence(error.message), 'fail');
+    setTimeout(() => mine === turn && dialog.open && preview(values, mine), RETRY_MS);
   }
 }
 

@@ -12,7 +12,7 @@ export function show({ status, account, earnings }) {
   const [states, total] = [statesOn(status.node), earnings?.total];
   const tiles = [
     ['Agents up', states ? count(states.works + states.slow) : '–', `of ${count(status.hosted_agents)}`],
-    ['Tasks paid', total ? count(total.parts) : '–', total?.parts === 1 ? 'part' : 'parts'],
+    ['Paid work', total ? count(total.parts) : '–', total?.parts === 1 ? 'task' : 'tasks'],
     ['Earned', total ? amount(total.income_uftns) : '–', 'FTNS'],
     ['Carbon', ...(total ? mass(total.carbon_ug) : ['–', ''])],
   ];
@@ -29,7 +29,7 @@ export function show({ status, account, earnings }) {
     ['Connected to', plural(status.peers, 'node')],
     ['Reached', REACHED[status.reachability ?? 'unknown']],
     ['Disk', `${bytes(status.disk.free_bytes)} free`],
-    ['Memory, at most', bytes(status.peak_rss_kib * 1024)],
+    ['Peak memory', bytes(status.peak_rss_kib * 1024)],
   ]);
   say(at('foot'), [`mesh30k ${status.version}`, sentence(status.replay)].filter(Boolean).join(' · '));
 }
@@ -45,7 +45,7 @@ function day({ hours, since, is_complete: isComplete }, now) {
     hours.length > 0 && shape('svg', { viewBox: `0 0 ${10 * HOURS - 2} 30`, preserveAspectRatio: 'none', 'aria-hidden': 'true' },
       ...Array.from({ length: HOURS }, (_, back) => bar(back, 2, 'track')),
       ...hours.map(({ hour, work }) => bar(ago(hour), Math.max(2, (30 * work.income_uftns) / most), 'bar-in',
-        shape('title', {}, `From ${minute(hour)}: ${tokens(work.income_uftns)} for ${plural(work.parts, 'part')}`)))),
+        shape('title', {}, `From ${minute(hour)}: ${tokens(work.income_uftns)} for ${plural(work.parts, 'task')}`)))),
     element('p', { class: 'hint' }, words),
   ]);
 }

@@ -11,7 +11,8 @@ export function show({ proposals, now_us: now }) {
     const [bar, shares, left] = at('votes').children[place].querySelectorAll('svg, span');
     const parts = Object.entries({ yes: row.yes, no: row.no, veto: row.veto, abstain: row.abstain }).filter(([, weight]) => weight);
     draw(bar, parts, () => stack(parts, row.total));
-    say(shares, parts.map(([name, weight]) => `${percent(weight, row.total)} ${name}`).join(', ') || 'No vote yet');
+    const cast = parts.map(([name, weight]) => `${percent(weight, row.total)} ${name}`).join(', ');
+    say(shares, cast ? `${cast}, of all voting power` : 'No vote yet');
     say(left, row.status === 'Active' ? `Ends in ${span(row.voting_ends / 1e3 - now / 1e6)}` : 'Passed; waits to take effect');
   });
 }
@@ -19,7 +20,7 @@ export function show({ proposals, now_us: now }) {
 /** @param {Api['ProposalRow']} row */
 function article({ proposal, title, changes, status }) {
   const name = `${proposal}. ${title}`;
-  const button = { 'data-order': 'vote', 'data-proposal': proposal, 'data-about': [name, ...changes].join(' · '), 'aria-label': `Vote on ${proposal}` };
+  const button = { 'data-order': 'vote', 'data-proposal': proposal, 'data-about': `Proposal ${proposal}, which its author calls “${title}”.`, 'aria-label': `Vote on ${proposal}` };
   return element('article', { class: 'vote' },
     element('h3', {}, name),
     ...changes.map((change) => element('p', { class: 'hint' }, change)),

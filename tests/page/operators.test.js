@@ -1,6 +1,7 @@
 // node operators.test.js PROGRAM FOLDER: a network of 5 agents in which `operator` and `alice` must both sign.
 
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
 import { launch, newWindow, shows } from './browser.js';
 import { network } from './network.js';
@@ -34,6 +35,8 @@ test('a freeze goes from page to page, a thaw from page to terminal', async () =
   for (const page of [first, second]) await shows(page, '#mesh-sum', /^5 of 5/);
   const freeze = await begin('Freeze…');
   await offer(second, `${folder}/layout.json`, /no order to freeze or thaw/);
+  const lasting = Buffer.from(readFileSync(freeze, 'utf8').replace('"valid_until": ', '$&1'));
+  await offer(second, { name: 'lasting.json', mimeType: 'application/json', buffer: lasting }, /could be used until/);
   await offer(second, freeze, /^Freeze global until .*: drill.*in force at once/);
   assert.deepEqual(await net.get('/v1/freezes'), [], 'neither one signature nor a preview freezes');
   await second.click('#order-go');

@@ -11,13 +11,13 @@ import { network } from './network.js';
 
 const [program, ...flags] = process.argv.slice(2);
 const browser = await launch();
-const screen = await newWindow(browser, { viewport: { width: 1440, height: 1000 } });
+const screen = await newWindow(browser, { viewport: { width: 1440, height: 1180 } });
 
 async function take(name, page, colorScheme, fullPage = false, part = page) {
   await page.emulateMedia({ colorScheme });
   await page.mouse.move(0, 0);
-  const input = await part.screenshot({ fullPage, style: '#notice { display: none }' });
-  writeFileSync(`${ROOT}docs/figures/page-${name}.png`, execFileSync('pngquant', ['--nofs', '--strip', '128', '-'], { input }));
+  const input = await part.screenshot({ fullPage });
+  writeFileSync(`${ROOT}docs/figures/page-${name}.png`, execFileSync('pngquant', ['--nofs', '--strip', '192', '-'], { input }));
 }
 
 /** Runs `scene` with a mesh that has just been started, and with the address of its dashboard once the demo is over. */
@@ -41,13 +41,13 @@ async function withMesh(size, scene) {
 await withMesh(flags, async (net, dashboard) => {
   await eventually(() => fetch(net.api));
   const page = await screen.open(net.api);
-  await shows(page, '#mesh-sum', /of [1-9]/);
+  await shows(page, '#mesh-sum', /^[1-9]/);
   await take('first-minute', page, 'light');
   await page.goto(await dashboard());
   await net.run('event', 'cascade');
-  await net.run('gov', 'propose', 'More time to get ready', 'hold_margin_ms=60', '--key', 'alice');
-  await net.run('gov', 'vote', '2', 'no', '--key', 'bob');
-  await shows(page, '#votes', /% no/);
+  await net.run('gov', 'propose', 'More time to get ready', 'hold_margin_ms=250', '--key', 'alice');
+  await net.run('gov', 'vote', '2', 'yes', '--key', 'bob');
+  await shows(page, '#votes', /% yes/);
   await take('dark', page, 'dark');
   await take('light', page, 'light', true);
 
@@ -63,6 +63,7 @@ await withMesh(flags, async (net, dashboard) => {
   await page.click('#order-go');
   await shows(page, '#legend', /frozen/);
   await page.locator('dialog').waitFor({ state: 'hidden' });
+  await shows(page, '#notice', /^$/);
   await take('frozen', page, 'dark');
   await net.run('thaw', '--scope', 'sector:1', '--reason', 'mended');
 

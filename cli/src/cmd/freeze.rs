@@ -21,6 +21,7 @@ pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const MINUTE_MS: u64 = 60_000;
 /// How long the other operators have to sign, unless something else is said.
 pub(super) const VALID_MINUTES: u64 = 60;
+const VALID_MINUTES_MAX: u64 = 720;
 
 /// Pause everything in a scope, at once.
 #[derive(Args)]
@@ -60,7 +61,7 @@ struct Order {
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     /// How long the others have to sign that file, 1 to 720.
-    #[arg(long, default_value_t = VALID_MINUTES, value_parser = clap::value_parser!(u64).range(1..=720), requires = "out")]
+    #[arg(long, default_value_t = VALID_MINUTES, value_parser = clap::value_parser!(u64).range(1..=VALID_MINUTES_MAX), requires = "out")]
     valid_minutes: u64,
     /// Sign a file that was passed on to you; the last signature needed submits it.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scope", "reason", "out"])]

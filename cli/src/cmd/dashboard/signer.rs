@@ -8,7 +8,7 @@ use mesh30k_core::event::Strategy;
 use mesh30k_ledger::features::governance::{Choice, ProposalStatus};
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw, Vote};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{ProposalId, SectorId};
+use mesh30k_ledger::types::{ProposalId, SectorId, visible};
 use mesh30k_terminal::grouped;
 
 use super::order::{Order, Outcome};
@@ -63,7 +63,10 @@ impl Signer {
         let (name, row) = (&self.name, self.wallet.client().proposal(proposal)?);
         ensure!(row.status == ProposalStatus::Active.to_string(), "voting on proposal {proposal} has ended");
         if step == Step::Preview {
-            return Ok(format!("Key {name} votes {choice}, and may change that until voting ends.").into());
+            let changes: String = row.changes.iter().map(|change| format!("{}\n", visible(change))).collect();
+            return Ok(
+                format!("{changes}Key {name} votes {choice} on this, and may change that until voting ends.").into()
+            );
         }
         let row = self.wallet.execute(Operation::Vote(Vote { proposal, choice }), FINAL_TIMEOUT)?;
         Ok(format!("Voted {choice} on proposal {proposal}: final in block {}.", or_dash(row.height)).into())

@@ -10,7 +10,7 @@ use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction, Tran
 use mesh30k_ledger::types::{TimeMs, visible};
 use serde_json::json;
 
-use super::submit;
+use super::{MINUTE_MS, VALID_MINUTES, VALID_MINUTES_MAX, submit};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create, read_json, replace};
 use crate::output::{json, line, note};
@@ -74,6 +74,11 @@ pub(crate) fn add_signature(wallet: &Wallet, order: &mut SignedTransaction) -> R
     ensure!(operators.keys.contains(&key), RefusedError(format!("key {key} is no operator's; name yours with --key")));
     order.add_signature(wallet.key());
     let void = |why: &dyn std::fmt::Display| RefusedError(format!("{why}; begin a new one"));
+    // What is not shown must be as usual: a thaw that holds for years could be kept for a later freeze. An hour is for clocks that differ.
+    let latest = wallet.now().plus_ms((VALID_MINUTES_MAX + VALID_MINUTES) * MINUTE_MS);
+    let (valid_until, fee_limit) = (order.tx.valid_until, order.tx.fee_limit);
+    ensure!(valid_until <= latest, void(&format!("the order could be used until {valid_until}, beyond {latest}")));
+    ensure!(fee_limit <= FEE_LIMIT_DEFAULT, void(&format!("its fee may be {fee_limit}, above {FEE_LIMIT_DEFAULT}")));
     let missing = match verify_order(order, &operators, wallet.context(), wallet.now()) {
         Ok(_) => 0,
         Err(OrderError::BelowThreshold { valid, threshold }) => threshold - valid,
