@@ -15,8 +15,16 @@ import schemathesis
 URL, PHASES, EXAMPLES, SEED = sys.argv[1:]
 PATIENCE_S = 60
 # Of these things.sh makes none; schemathesis sees only how they are refused.
-NOT_MADE = {"/v1/councils/{id}", "/v1/purchases/{id}"}
-QUERIES = {"/v1/mesh/history": {"sector": 0}}
+NOT_MADE = {"/v1/conflicts/{id}", "/v1/councils/{id}", "/v1/purchases/{id}"}
+NAMES = {"1", "61", "latest", "global", "made", "refused", *re.findall(r"ftns1\w+|[0-9a-f]{32,64}", Path("things.stdout").read_text())}
+ACCOUNT = min(name for name in NAMES if name.startswith("ftns1"))
+QUERIES = {
+    "/v1/conflicts/log": {"sector": 0},
+    "/v1/harness/releases": {"event": next(name for name in NAMES if len(name) == 32)},
+    "/v1/mesh/history": {"sector": 0},
+    "/v1/reserve": {"account": ACCOUNT, "module": "0" * 64, "price_uftns": 1},
+    "/v1/why/vote": {"proposal": 1, "account": ACCOUNT},
+}
 
 
 def ask(path, token="", body=None, **more):
@@ -53,13 +61,12 @@ def make_tokens():
 
 def things_that_exist(tokens):
     """Made-up names find nothing, so every path is also asked for each name that was made."""
-    names = set(re.findall(r"ftns1\w+|[0-9a-f]{32,64}", Path("things.stdout").read_text())) | {"1", "latest", "made", "refused"}
     for path, methods in DESCRIPTION["paths"].items():
         if "get" not in methods or path in NOT_MADE | {"/v1/live"}:
             continue
         token = next((tokens[scheme] for needs in methods["get"].get("security", []) for scheme in needs), "")
         segment = next((each["schema"] for each in methods["get"].get("parameters", []) if each["in"] == "path"), {})
-        paths = {re.sub(r"{\w+}", name, path) for name in names if re.search(segment.get("pattern", ""), name)}
+        paths = {re.sub(r"{\w+}", name, path) for name in NAMES if re.search(segment.get("pattern", ""), name)}
         answers = [ask(each, token, params=QUERIES.get(path)) for each in sorted(paths)]
         assert any(answers), f"{path} found nothing; make one in things.sh: {[answer.text for answer in answers[:3]]}"
         if described := methods["get"]["responses"]["200"]["content"].get("application/json"):
