@@ -1,4 +1,4 @@
-"""Holds a node to its own description: conformance.py URL PHASES EXAMPLES SEED, in the folder in which things.sh ran."""
+"""Holds a node to its own description: conformance.py URL EXAMPLES SEED, in the folder in which things.sh ran."""
 
 import json
 import os
@@ -12,7 +12,7 @@ import jsonschema_rs
 import requests
 import schemathesis
 
-URL, PHASES, EXAMPLES, SEED = sys.argv[1:]
+URL, EXAMPLES, SEED = sys.argv[1:]
 PATIENCE_S = 60
 # Of these things.sh makes none; schemathesis sees only how they are refused.
 NOT_MADE = {"/v1/conflicts/{id}", "/v1/councils/{id}", "/v1/purchases/{id}"}
@@ -92,7 +92,7 @@ def the_stream():
 
 def made_up_requests(tokens):
     settings = Path(__file__).with_name("schemathesis.toml")
-    options = ["--phases", PHASES, "--max-examples", EXAMPLES, "--seed", SEED]
+    options = ["--phases", "coverage,fuzzing", "--max-examples", EXAMPLES, "--seed", SEED]
     variables = os.environ | {scheme.upper(): token for scheme, token in tokens.items()}
     subprocess.run(["st", "--config-file", settings, "run", f"{URL}/v1/openapi.json", *options], env=variables, check=True)
 

@@ -21,14 +21,14 @@ fn the_book_has_the_description_that_the_handlers_give() {
 
 #[test]
 fn a_live_node_answers_as_described() {
-    ask_a_node("fuzzing", "3", "1");
+    ask_a_node("3", "1");
 }
 
 #[test]
 #[ignore = "minutes; EXAMPLES says how many for each operation, SEED which"]
-fn a_live_node_answers_as_described_at_every_boundary() {
+fn a_live_node_answers_as_described_at_length() {
     let setting = |name, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
-    ask_a_node("coverage,fuzzing", &setting("EXAMPLES", "30"), &setting("SEED", "2"));
+    ask_a_node(&setting("EXAMPLES", "100"), &setting("SEED", "2"));
 }
 
 #[test]
@@ -38,12 +38,12 @@ fn alerts_fire_and_stay_quiet_and_the_board_can_be_read() {
     }
 }
 
-fn ask_a_node(phases: &str, examples: &str, seed: &str) {
+fn ask_a_node(examples: &str, seed: &str) {
     let Some(mut python) = python() else { return };
     let (mut mesh, home) = (TestMesh::start(1, 1, 6), tempfile::tempdir().unwrap());
     let made = Shell::of(home.path(), &mesh).paste("things", &format!(". '{HERE}/things.sh'")).ended();
     assert_eq!(made.code, Some(0), "{made:?}");
-    python.arg(format!("{HERE}/conformance.py")).arg(mesh.node(1).api_url()).args([phases, examples, seed]);
+    python.arg(format!("{HERE}/conformance.py")).arg(mesh.node(1).api_url()).args([examples, seed]);
     succeeds(python.current_dir(home.path()));
     assert_eq!(mesh.ended(1), None);
 }

@@ -1,4 +1,7 @@
 # One of most things that a node can be asked about: an empty list fits any description. Their names end up in things.stdout.
+
+# A mesh that has just formed may not have measured its agents yet.
+soon() { for _ in $(seq 20); do "$@" && return; sleep 1; done; return 1; }
 paper=$(echo rain | sha256sum | cut -c 1-64)
 mesh30k ledger send 1 bob --from alice --json
 mesh30k ledger send 1 bob --from alice --at +1h --json
@@ -9,8 +12,8 @@ mesh30k market offer data rain --price 2 --content "$paper" --key alice --json |
 mesh30k market order "$(grep -oE '[0-9a-f]{64}' listing.json | head -n 1)" --max-price 2 --key bob --json
 mesh30k market auction open hello --max-price 2 --bid-seconds 600 --open-seconds 600 --key alice --json
 mesh30k contribution claim research "$paper" 25 --key alice --json
-mesh30k task run hello --key alice --json
-mesh30k event cascade --json
+soon mesh30k task run hello --key alice --json
+soon mesh30k event cascade --json
 mesh30k gov propose margin hold_margin_ms=40 --key alice --json
 mesh30k freeze --scope agent:1 --reason drill --json
 echo "$paper"
