@@ -67,8 +67,11 @@ def things_that_exist(tokens):
         token = next((tokens[scheme] for needs in methods["get"].get("security", []) for scheme in needs), "")
         segment = next((each["schema"] for each in methods["get"].get("parameters", []) if each["in"] == "path"), {})
         paths = {re.sub(r"{\w+}", name, path) for name in NAMES if re.search(segment.get("pattern", ""), name)}
-        answers = [ask(each, token, params=QUERIES.get(path)) for each in sorted(paths)]
-        assert any(answers), f"{path} found nothing; make one in things.sh: {[answer.text for answer in answers[:3]]}"
+        deadline = time.monotonic() + PATIENCE_S
+        # Some things come by themselves, as the first point of a history.
+        while not any(answers := [ask(each, token, params=QUERIES.get(path)) for each in sorted(paths)]):
+            assert time.monotonic() < deadline, f"{path} finds nothing; see things.sh: {[answer.text for answer in answers[:3]]}"
+            time.sleep(0.2)
         if described := methods["get"]["responses"]["200"]["content"].get("application/json"):
             conforms(path, {"items": described["schema"]}, [answer.json() for answer in answers if answer.ok])
 
