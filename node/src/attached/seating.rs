@@ -163,6 +163,10 @@ impl Seating {
         skill: Skill,
         known: &[AgentId],
     ) -> Result<AgentId, AttachError> {
+        // A node that catches up would take an old seat for the new one, and wipe its state.
+        if let Some(reason) = self.ledger.stalled() {
+            return Err(AttachError::Registration(reason));
+        }
         let all = || self.ledger.read(|state| seats_of(state, self.me, skill));
         let find = || all().map(|all| all.into_iter().rfind(|agent| !known.contains(agent)));
         let mut failure = "other registrations of this node came between; try again".to_owned();

@@ -13,6 +13,7 @@ use mesh30k_core::health::Mode;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope, TimeMs};
+use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::{lanes, pulse};
@@ -43,6 +44,8 @@ pub(crate) enum RepairError {
         "its checkpoint is lost, and {0} of its holders do not answer; it waits for them or for `mesh30k agent forget`"
     )]
     Waiting(usize),
+    #[error("its checkpoint is lost; who has copies is known once its host has caught up with the ledger")]
+    Behind,
     #[error("its checkpoint is lost and nobody has a copy; it goes on without its state")]
     Gone,
     #[error("its host's disk does not take its checkpoint")]
@@ -89,6 +92,7 @@ struct Schedule {
 
 #[derive(Clone)]
 pub(crate) struct Replicator {
+    pub(crate) ledger: LedgerHandle,
     pub(crate) mesh: MeshHandle,
     pub(crate) attached: Attached,
     /// Where a backup leaves this node's own.
@@ -179,6 +183,9 @@ impl Replicator {
 
     /// Takes the newest copy that opens, and says whose it was.
     async fn restore(&self, agent: AgentId, is_patient: bool) -> Result<Option<NodeId>, RepairError> {
+        if self.ledger.stalled().is_some() {
+            return Err(RepairError::Behind);
+        }
         let ask = |node| async move {
             (node, self.ask::<Option<Sealed>>(node, &Request::Get(agent), TRANSFER_TIMEOUT).await)
         };

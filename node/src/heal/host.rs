@@ -13,7 +13,6 @@ use mesh30k_core::order::{MAX_ORDER_BYTES, OrderRefusal, SignedOrder};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Scope, TimeMs};
-use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::{access, pulse, supervise};
 use tokio::sync::Mutex;
@@ -58,7 +57,6 @@ pub(crate) enum HealRefusal {
 /// Heals what this node hosts. Clones are the same.
 #[derive(Clone)]
 pub struct Healer {
-    pub(super) ledger: LedgerHandle,
     pub(super) replicator: Replicator,
     /// One order at a time: the second finds mended what the first mended.
     pub(super) turn: Arc<Mutex<()>>,
@@ -68,9 +66,9 @@ impl Healer {
     /// Each node checks an order itself, whoever passed it on.
     pub(crate) fn check(&self, request: &Request) -> Result<(), HealRefusal> {
         let Request::Order(signed) = request else { return Ok(()) };
-        let operators = self.ledger.operators()?;
+        let operators = self.replicator.ledger.operators()?;
         let now = TimeMs(self.replicator.mesh.now().0.unsigned_abs() / 1_000);
-        Ok(signed.check(&self.ledger.context(), &operators.keys, now)?)
+        Ok(signed.check(&self.replicator.ledger.context(), &operators.keys, now)?)
     }
 
     /// Answers until the network closes.

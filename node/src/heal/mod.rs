@@ -31,10 +31,15 @@ pub(crate) fn start(
     stop: &CancellationToken,
 ) -> Result<Healer, AcceptError> {
     let (post, folder) = (mesh.post(), data.path().join(HELD_FOLDER));
-    let replicator = Replicator { mesh: mesh.clone(), attached: attached.clone(), held_folder: folder.clone() };
+    let replicator = Replicator {
+        ledger: ledger.clone(),
+        mesh: mesh.clone(),
+        attached: attached.clone(),
+        held_folder: folder.clone(),
+    };
     let (roster, metrics) = (post.roster().clone(), post.metrics().clone());
     let held = Held { me: mesh.me(), folder, roster, disk: ledger.disk().clone(), metrics };
-    let healer = Healer { ledger: ledger.clone(), replicator, turn: Arc::default() };
+    let healer = Healer { replicator, turn: Arc::default() };
     let (copies, orders) = (post.control().accept(lanes::CHECKPOINT)?, post.control().accept(lanes::HEAL)?);
     let kept = (healer.clone(), held, copies, orders, stop.clone());
     spawn_restarted("heal", kept, |(healer, held, copies, orders, stop)| {

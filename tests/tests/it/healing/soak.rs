@@ -11,6 +11,7 @@ use mesh30k_api::client::wallet::Wallet;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::mesh::{AgentRow, SectorRow};
 use mesh30k_core::event::Strategy;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AgentClass, NodeId};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_testnet::layout::OPERATOR;
@@ -22,7 +23,8 @@ use super::{WAIT_MAX, ask, attach_counter, heal, only_counter, paste, saying, sh
 
 /// Six sectors of two nodes.
 const NODES: usize = 12;
-const AGENTS: u32 = 1_212;
+const AGENTS: u32 = 240;
+const SECTOR_CAPACITY: u64 = 45;
 /// As in `mesh30k testnet up` at worst, and by the units for systemd.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 /// Those that are ready within a second, so that events follow each other closely.
@@ -52,7 +54,11 @@ struct Soak {
 #[ignore = "takes a quarter of an hour: make soak"]
 fn agents_leads_coordinators_and_sectors_that_are_killed_are_whole_again_in_time() {
     let kills: usize = std::env::var("MESH30K_SOAK_KILLS").map_or(10, |kills| kills.parse().unwrap());
-    let (mesh, desk) = (TestMesh::start(NODES, 4, AGENTS), 1);
+    let mesh = TestMesh::start_with(NODES, 4, AGENTS, |layout| {
+        layout.genesis.parameters.0.insert(Parameter::SectorCapacity, SECTOR_CAPACITY);
+        layout.use_defaults(&[]).unwrap();
+    });
+    let desk = 1;
     let _counter = attach_counter(&shell_at(&mesh, desk));
     let (is_over, alice) = (Arc::new(AtomicBool::new(false)), mesh.wallet("alice", desk));
     let buyer = thread::spawn({
