@@ -8,13 +8,14 @@ use mesh30k_api::client::ApiClient;
 use mesh30k_api::heal::{HealAction, HealOrder, HealOutcome, HealReport, HealStep};
 use mesh30k_core::health::BreakerOrder;
 use mesh30k_ledger::types::Scope;
-use mesh30k_terminal::{COLUMNS, wrap};
+use mesh30k_terminal::wrap;
 
 use crate::output::{json, line};
 use crate::session::Session;
 
 /// Longer than all that a node waits for.
 const TIMEOUT: Duration = Duration::from_secs(240);
+const COLUMNS: usize = 80;
 /// Where the last column begins.
 const DETAIL_COLUMN: usize = 34;
 

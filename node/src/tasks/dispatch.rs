@@ -188,8 +188,10 @@ impl Dispatcher {
             }
             if matches!(last, Attempt::Refused(TaskRefusal::InProgress)) {
                 tokio::time::sleep(IN_PROGRESS_PAUSE).await;
-            } else if matches!(last, Attempt::Receipt { field: "output", .. }) {
-                // A host does a part once, and would give the same for each of its agents.
+            } else if matches!(last, Attempt::Receipt { field: "output", .. })
+                || !self.host.mesh.post().reaches(assignee.host)
+            {
+                // A host does a part once, and would give the same for each of its agents; one that is gone would use up all tries.
                 let roster = self.host.ledger.roster();
                 roster.hosted_by(assignee.host).for_each(|agent| self.assignments().fail(order.escrow, agent.id));
             } else {

@@ -27,6 +27,8 @@ const AGENTS: u32 = 240;
 const SECTOR_CAPACITY: u64 = 45;
 /// As in `mesh30k testnet up` at worst, and by the units for systemd.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
+/// An event that is planned before the broken connection shows is as one that was on its way: it loses all below the dead.
+const NOTICED_AFTER: Duration = Duration::from_millis(100);
 /// Those that are ready within a second, so that events follow each other closely.
 const CLASSES: [AgentClass; 3] = [AgentClass::A, AgentClass::B, AgentClass::C];
 const WHOLE_MAX: Duration = Duration::from_secs(180);
@@ -51,7 +53,7 @@ struct Soak {
 }
 
 #[test]
-#[ignore = "takes a quarter of an hour: make soak"]
+#[ignore = "takes minutes: make soak"]
 fn agents_leads_coordinators_and_sectors_that_are_killed_are_whole_again_in_time() {
     let kills: usize = std::env::var("MESH30K_SOAK_KILLS").map_or(10, |kills| kills.parse().unwrap());
     let mesh = TestMesh::start_with(NODES, 4, AGENTS, |layout| {
@@ -82,14 +84,18 @@ fn agents_leads_coordinators_and_sectors_that_are_killed_are_whole_again_in_time
         soak.events,
         soak.breaches.len()
     );
-    assert!(missed.is_empty() && soak.breaches.is_empty() && done > failed, "{missed:?} {:#?}", soak.breaches);
+    assert!(
+        missed.is_empty() && soak.breaches.is_empty() && done > 0 && failed == 0,
+        "{missed:?} {:#?}",
+        soak.breaches
+    );
 }
 
 fn buy(wallet: &Wallet, is_over: &AtomicBool) -> (u32, u32) {
     let (mut done, mut failed) = (0, 0);
     while !is_over.load(Ordering::Relaxed) {
         let order = TaskOrder::new(Module::Named("hello".to_owned()), vec![wall_us().to_string().into_bytes()]);
-        match tasks::run(wallet, &order, &|_| ()).inspect_err(|error| eprintln!("a task: {error}")) {
+        match tasks::run(wallet, &order, &|_| ()).inspect_err(|error| eprintln!("a task: {error:?}")) {
             Ok(_) => done += 1,
             Err(_) => failed += 1,
         }
@@ -113,16 +119,26 @@ impl Soak {
         let numbers: Vec<u32> = nodes.iter().map(|node| self.mesh.number_of(*node)).collect();
         let (killed, killed_us) = (Stopwatch::start(), wall_us());
         numbers.iter().for_each(|number| self.mesh.kill(*number));
+        thread::sleep(NOTICED_AFTER);
         let (elected, reports) = thread::scope(|scope| {
             let events = scope.spawn(|| until_whole(&self.operator, &sector));
+            // Every other time the holder of an office stays dead until another has it.
+            let stays_dead = victim != Victim::Sector && turn % 2 == 1;
             thread::sleep(RESTART_AFTER);
-            self.mesh.supervise();
-            wait_until("a coordinator is elected", WHOLE_MAX, || {
+            if !stays_dead {
+                self.mesh.supervise();
+            }
+            wait_until("the office is filled", WHOLE_MAX, || {
                 let tree = self.mesh.tree(self.desk).map_err(|error| error.to_string())?;
-                let is_elected = tree.sectors.iter().any(|it| it.sector == sector.sector && it.term > sector.term);
-                if is_elected || victim != Victim::Coordinator { Ok(()) } else { Err(format!("{tree:?}")) }
+                let seen = tree.sectors.iter().find(|it| it.sector == sector.sector).unwrap();
+                let is_led = seen.clusters.iter().all(|it| it.lead.is_some_and(|lead| !nodes.contains(&lead)));
+                let is_filled =
+                    if victim == Victim::Coordinator { seen.term > sector.term } else { is_led || !stays_dead };
+                if is_filled { Ok(()) } else { Err(format!("{seen:?}")) }
             });
-            (killed.elapsed(), events.join().unwrap())
+            let elected = killed.elapsed();
+            self.mesh.supervise();
+            (elected, events.join().unwrap())
         });
         let whole = Duration::from_micros((reports.last().unwrap().at_us - killed_us).unsigned_abs());
         let is_gone = |it: &&AgentRow| {
