@@ -6,6 +6,7 @@
 
 A picture is light or dark as its reader's browser is.
 """
+import atexit
 import html
 import json
 import os
@@ -75,12 +76,12 @@ def svg(screen):
     return "\n".join([head, f"<style>{STYLE}</style>", '<rect class="paper" width="100%" height="100%" rx="8"/>', *shapes, "</svg>\n"])
 
 
-def picture(name, command):
-    is_top = command == "top"
+def picture(name, command, settle_s=4):
+    is_top = command.startswith("top")
     script = f"echo '$ mesh30k {command}'; '{PROGRAM}' {command}; tmux wait-for -S {name}; sleep 600"
-    run(*TMUX, "new", "-d", "-s", name, "-x", str(COLUMNS), "-y", "26" if is_top else "90", script)
+    run(*TMUX, "new", "-d", "-s", name, "-x", str(COLUMNS), "-y", "24" if is_top else "90", script)
     if is_top:
-        time.sleep(4)  # a node learns of other sectors one by one
+        time.sleep(settle_s)  # a node learns of other sectors one by one
     else:
         run(*TMUX, "wait-for", name)
     (FIGURES / f"{name}.svg").write_text(svg(run(*TMUX, "capture-pane", "-p", "-e", "-t", name)))
@@ -95,6 +96,15 @@ def troubles():
     return {trouble["kind"] for trouble in json.loads(run(PROGRAM, "status", "--json"))["troubles"]}
 
 
+def newcomer(join):
+    api = "127.0.0.1:17499"
+    node = subprocess.Popen([PROGRAM, *join, "--api-listen", api], stdout=subprocess.DEVNULL)
+    atexit.register(node.kill)
+    until("a node that starts", lambda: '"wait"' in run(PROGRAM, "status", "--json", "--api", api, check=False))
+    picture("status-starting", f"status --api {api}")
+    picture("top-starting", f"top --api {api}", settle_s=1.5)
+
+
 def scenes(home, mesh):
     log = home / "log"
     until("the mesh", lambda: "Ctrl-C" in log.read_text())
@@ -103,6 +113,7 @@ def scenes(home, mesh):
     run(PROGRAM, "freeze", "--scope", "sector:1", "--reason", "drill", "--minutes", "10")
     scene("frozen")
     run(PROGRAM, "thaw", "--scope", "sector:1", "--reason", "over")
+    newcomer(re.search(r"mesh30k (join\s+\S+\s+--dir\s+\S+)", log.read_text())[1].split())
     # Stopped, for a killed node would be started again. Two of four validators: the ledger stands still.
     nodes = [int(pid) for pid in run("pgrep", "-P", str(mesh.pid)).split()]
     try:
@@ -113,9 +124,6 @@ def scenes(home, mesh):
         os.kill(nodes[2], signal.SIGSTOP)
         until("the standstill", lambda: "behind" in troubles())
         scene("broken")
-        os.kill(nodes[0], signal.SIGKILL)
-        until("a node that starts", lambda: '"wait"' in run(PROGRAM, "status", "--json", check=False))
-        scene("starting")
     finally:
         for node in nodes[2:4]:
             os.kill(node, signal.SIGCONT)
@@ -124,7 +132,7 @@ def scenes(home, mesh):
 def main():
     if len(sys.argv) > 2:
         return picture(f"top-{sys.argv[2]}", "top")
-    with tempfile.TemporaryDirectory() as home, open(f"{home}/log", "w") as log:
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home, open(f"{home}/log", "w") as log:
         os.environ["XDG_DATA_HOME"] = home
         mesh = subprocess.Popen([PROGRAM, "testnet", "up"], stdout=log)
         try:

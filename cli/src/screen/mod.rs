@@ -42,6 +42,11 @@ pub(crate) fn headline(status: &Status) -> Line {
         Some(Severity::Wait) => Tone::Calm.of("Getting ready"),
         Some(Severity::Warn) => Tone::Warn.of(count(alike, "warning")),
     };
+    let verdict = match status.troubles.iter().skip(alike).filter(|trouble| trouble.severity == Severity::Warn).count()
+    {
+        0 => verdict,
+        warnings => verdict.and(Tone::Plain, format!(", {}", count(warnings, "warning"))),
+    };
     let node = status.node.map_or_else(|| "a new node".to_owned(), |node| format!("node {node}"));
     verdict.and(Tone::Dim, " · ").and(Tone::Plain, format!("{node} of {}", status.chain))
 }

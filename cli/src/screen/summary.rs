@@ -1,7 +1,7 @@
 //! How things stand, a sentence or two a topic.
 
 use mesh30k_api::events::EventReport;
-use mesh30k_api::journal::Change;
+use mesh30k_api::journal::{Change, ChangeKind};
 use mesh30k_api::live::LiveState;
 use mesh30k_api::proposals::ProposalRow;
 use mesh30k_api::status::{DutyRow, DutyState, Reachability};
@@ -84,7 +84,12 @@ impl Summary<'_> {
     }
 
     pub(crate) fn change(&self, change: &Change) -> String {
-        format!("{}: {} {}: {}", self.when(change.at), change.subject, change.state, change.reason)
+        let subject = match change.kind {
+            ChangeKind::Mode => "mode".to_owned(),
+            ChangeKind::Breaker => format!("breaker of {}", change.subject),
+            _ => change.subject.clone(),
+        };
+        format!("{}: {subject} {} ({})", self.when(change.at), change.state, change.reason)
     }
 
     fn sentences(&self, topic: Topic) -> (&'static str, Vec<String>) {
@@ -158,7 +163,7 @@ impl Summary<'_> {
 
     fn duty(&self, row: &DutyRow) -> String {
         let state = match row.state {
-            DutyState::Resting => format!("nothing to do ({})", row.note),
+            DutyState::Resting => "nothing to do".to_owned(),
             DutyState::Waiting => format!("to be done ({})", row.note),
             DutyState::Done => "done".to_owned(),
             DutyState::Unpaid => "no money for the fee".to_owned(),
@@ -189,9 +194,9 @@ impl Summary<'_> {
 
     fn health(&self) -> String {
         let (health, conflicts) = (&self.state.status.health, &self.state.status.conflicts);
-        let mode = health.mode.map_or_else(|| "still forming".to_owned(), |mode| format!("mode {mode}"));
+        let Some(mode) = health.mode else { return "not judged yet".to_owned() };
         let (breakers, open) = (count(health.breakers.len(), "breaker"), count(conflicts.open as usize, "conflict"));
-        format!("{mode}, {} down, {breakers} open, {open} open", count(health.down.len(), "node"))
+        format!("mode {mode}, {} down, {breakers} open, {open} open", count(health.down.len(), "node"))
     }
 
     fn proposal(&self, row: &ProposalRow) -> String {

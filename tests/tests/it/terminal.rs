@@ -42,7 +42,7 @@ fn work_and_pay(shell: &Shell) {
     says(shell, "why unpaid", "has done no task");
     assert_eq!(shell.run(&["why", "no-work", "a&b c"]).code, Some(4));
     shell.does("task run hello --key alice");
-    says(shell, "why unpaid", "requesters have not paid 0");
+    says(shell, "why unpaid", "Requesters have paid 1 of");
     says(shell, "status", "FTNS for 1 task");
     says(shell, &format!("why transaction {}", "5f".repeat(32)), "It is in no block");
 }

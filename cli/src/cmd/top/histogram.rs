@@ -11,10 +11,10 @@ const EDGES_US: [i64; 6] = [-10_000, -2_000, 2_000, 10_000, 50_000, 250_000];
 const BINS: [(&str, Tone); EDGES_US.len() + 2] = [
     ("earlier", Tone::Warn),
     ("-10..-2", Tone::Good),
-    ("T ±2", Tone::Good),
-    ("2..10", Tone::Good),
-    ("10..50", Tone::Warn),
-    ("50..250", Tone::Warn),
+    ("T ±2 ms", Tone::Good),
+    ("+2..10", Tone::Good),
+    ("+10..50", Tone::Warn),
+    ("+50..250", Tone::Warn),
     ("later", Tone::Warn),
     ("never", Tone::Bad),
 ];
@@ -23,9 +23,8 @@ const EIGHTHS: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇"
 
 /// `height` lines of columns with their counts on top, and the axis; nothing where that has no room.
 pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> Vec<Line> {
-    let axis = BINS
-        .iter()
-        .fold(label(Tone::Dim, "      ms"), |line, (name, _)| line.and(Tone::Dim, format!("{name:^BIN_COLUMNS$}")));
+    let axis =
+        BINS.iter().fold(label(Tone::Dim, ""), |line, (name, _)| line.and(Tone::Dim, format!("{name:^BIN_COLUMNS$}")));
     if axis.width() > columns {
         return Vec::new();
     }

@@ -32,8 +32,10 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
         let more = if more > 0 { format!("{more} more, and ") } else { String::new() };
         wrong.push(label(Tone::Dim, "").and(Tone::Dim, format!("Press 2 for {more}what to do.")));
     }
-    let facts =
-        summary.of(&[Topic::Health, Topic::Targets, Topic::Ledger, Topic::Earned, Topic::Votes, Topic::Note], *columns);
+    let mut facts = summary.of(&[Topic::Health, Topic::Targets, Topic::Ledger, Topic::Earned, Topic::Votes], *columns);
+    if !summary.state.status.replay.is_empty() {
+        facts.extend(label(Tone::Dim, "note").paragraph(Tone::Dim, "delays are replayed; press 2 for how", *columns));
+    }
     // Three empty lines, two headings and an axis; the rest is shared by the two drawings.
     let room = rows.saturating_sub(wrong.len() + facts.len() + 6);
     let event = last_event(canvas, (room / 2).clamp(2, 8));

@@ -9,10 +9,10 @@ use crate::live::LiveMessage;
 
 const PATH: &str = "/v1/live";
 /// A stream is given up after so long: a connection can die without a word, as a tunnel's does.
-const STREAM_TIMEOUT: Duration = Duration::from_secs(300);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ApiClient {
-    /// The messages of the live stream. They end when the connection does, after five minutes at the latest: ask again then.
+    /// The messages of the live stream. They end when the connection does, after a minute at the latest: ask again then.
     ///
     /// # Errors
     /// [`ClientError`], with the node's own sentence where it refused.

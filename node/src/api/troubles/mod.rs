@@ -126,12 +126,11 @@ fn health(report: &HealthReport) -> Vec<Trouble> {
         let told = format!("the mesh is in mode {mode}, with {active} of {counted} agents at work: {restriction}; it ends by itself some time after they are back");
         Trouble::new(Kind::Mode, severity, &told).with_command("mesh30k heal global --dry-run")
     });
-    let down = report.down.iter().map(|node| {
-        Trouble::new(
-            Kind::Mesh,
-            Warn,
-            &format!("node {node} is down, as others confirm; its operator has to bring it back"),
-        )
+    let down = (!report.down.is_empty()).then(|| {
+        let named: Vec<String> = report.down.iter().take(OF_A_KIND_MAX).map(|node| format!("node {node}")).collect();
+        let more = if report.down.len() > named.len() { " and more" } else { "" };
+        let told = format!("down, as others confirm: {}{more}", named.join(", "));
+        Trouble::new(Kind::Mesh, Warn, &told).with_command("mesh30k mesh nodes")
     });
     mode.into_iter().chain(down).chain(report.breakers.iter().map(breaker)).collect()
 }

@@ -120,19 +120,19 @@ fn explain(why: &mut Explanation, facts: &Facts) {
     }
     unfit(why, &facts.agents);
     if facts.done > 0 {
-        why.fact(format!("This node has done {} of tasks lately.", count(facts.done as u64, "part")), None);
+        why.fact(format!("This node has done {} lately.", count(facts.done as u64, "task")), None);
     }
     let has_demand = facts.was_work_paid_today || !facts.offered.is_zero() || facts.done > 0;
     if has_demand {
         let paid = if facts.was_work_paid_today { "Work was paid in the mesh today. " } else { "" };
         why.fact(format!("{paid}Open tasks and orders hold {} now.", facts.offered), None);
     } else {
-        let text = "Nobody is asking: no task is open in the whole mesh, and none was paid at full price today (UTC). Try one of your own.";
+        let text = "Nobody is asking right now: no task is open in the whole mesh. Try one of your own.";
         why.cause(text, Some("mesh30k task run hello --key KEY"));
     }
     let Some(Rank { agent, rivals, quicker, cheaper }) = &facts.best else { return };
     let text = format!(
-        "The mesh lists agent {} as active: it needs {} and is {} % reliable. Of {rivals} others that can do the same, {quicker} are quicker \
+        "The mesh lists agent {} as active: it needs {} and is {} % reliable. Others that can do the same: {rivals}, of them {quicker} quicker \
          and {cheaper} cheaper.",
         agent.agent,
         SpanMs(agent.z_us.div_ceil(1_000)),

@@ -44,15 +44,17 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Explana
 }
 
 fn gather(state: &dyn StateRead, account: &AccountId, done: &[(EscrowId, u32)]) -> Result<Facts, StateError> {
+    let now = query::tip(state)?.time;
+    let frozen_ms = query::globals(state)?.frozen_ms_at(now);
     let mut unpaid = Vec::new();
     for &(escrow, part) in done {
         if let Some(record) = query::escrow(state, &escrow)?.filter(|record| !record.is_released(part)) {
-            let open_until = (record.status == EscrowStatus::Open).then_some(record.release_deadline);
-            let claim = query::claim(state, &escrow, part)?.map(|claim| (claim.status, claim.ends));
+            let open_until = (record.status == EscrowStatus::Open).then_some(record.effective_deadline(frozen_ms));
+            let claim = query::claim(state, &escrow, part)?.map(|claim| (claim.status, claim.effective_end(frozen_ms)));
             unpaid.push(UnpaidPart { escrow, part, open_until, claim });
         }
     }
-    Ok(Facts { now: query::tip(state)?.time, done: done.len(), unpaid, pay: query::own_pay(state, account)? })
+    Ok(Facts { now, done: done.len(), unpaid, pay: query::own_pay(state, account)? })
 }
 
 fn explain(why: &mut Explanation, Facts { now, done, unpaid, pay }: &Facts) {
@@ -65,14 +67,14 @@ fn explain(why: &mut Explanation, Facts { now, done, unpaid, pay }: &Facts) {
     unpaid.iter().take(TOLD_MAX).for_each(|part| owed(why, part));
     if *done == 0 {
         why.cause(
-            "This node has done no task since it started, and being online alone earns nothing.",
+            "This node has done no task since it started, and being online alone earns nothing. Unpaid work from \
+             before is not remembered.",
             Some("mesh30k why no-work"),
         );
     } else {
-        let (done, open) = (count(*done as u64, "part"), unpaid.len());
-        let text = format!(
-            "Of {done} of tasks last done here, requesters have not paid {open}. They pay when they take the result."
-        );
+        let (paid, done) = (done.saturating_sub(unpaid.len()), count(*done as u64, "task"));
+        let text =
+            format!("Requesters have paid {paid} of the {done} last done here. They pay when they take the result.");
         why.fact(text, Some("mesh30k status"));
     }
     if let Some(seat) = pay.seat {
