@@ -16,7 +16,8 @@ const GAP: usize = 2;
 /// Lines of a table with these headings; columns named in `right` hold numbers. What a cell holds stays in its cell.
 ///
 /// A file or a program gets a line a row. On a terminal that is too narrow for that, sentences and headings are wrapped; if that is not
-/// enough, each row becomes a few lines of headings with their values. Nothing is left out, and a hash stays whole where it fits a line.
+/// enough, a table of figures is continued below itself, and of any other each row becomes a few lines of headings with their values.
+/// Nothing is left out, and a hash stays whole where it fits a line.
 #[must_use]
 pub fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> Vec<String> {
     fitted(headings, right, rows, terminal_columns().unwrap_or(usize::MAX))
@@ -25,6 +26,9 @@ pub fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> Vec<
 fn fitted(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, columns: usize) -> Vec<String> {
     rows.iter_mut().flatten().for_each(|cell| *cell = visible(cell).into_owned());
     let Some(widths) = widths(headings, &rows, columns) else {
+        if let Some(lines) = continued(headings, right, &rows, columns) {
+            return lines;
+        }
         // As a table does, this leaves a column for those who set it in.
         let records: Vec<Vec<Line>> = rows.iter().map(|row| record(headings, row, columns.saturating_sub(1))).collect();
         return records.join(&Line::default()).iter().map(Line::to_string).collect();
@@ -42,6 +46,22 @@ fn fitted(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, column
         }
     }
     table.to_string().lines().map(|line| line.trim_end().to_owned()).collect()
+}
+
+/// The columns that fit, and below them the others, with the first once more. None unless all cells are narrow.
+fn continued(headings: &[&str], right: &[usize], rows: &[Vec<String>], columns: usize) -> Option<Vec<String>> {
+    if rows.iter().flatten().any(|cell| width(cell) > columns / 2) {
+        return None;
+    }
+    let fitting = (3..headings.len()).rfind(|end| widths(&headings[..*end], rows, columns).is_some())?;
+    let part = |others: std::ops::Range<usize>| {
+        let kept: Vec<usize> = std::iter::once(0).chain(others).collect();
+        let headings: Vec<&str> = kept.iter().map(|column| headings[*column]).collect();
+        let right: Vec<usize> = (0..kept.len()).filter(|place| right.contains(&kept[*place])).collect();
+        let rows = rows.iter().map(|row| kept.iter().filter_map(|column| row.get(*column).cloned()).collect());
+        fitted(&headings, &right, rows.collect(), columns)
+    };
+    Some([part(1..fitting), part(fitting..headings.len())].join(&String::new()))
 }
 
 /// Narrows the widest column that can be, until all fit; none if they never do.
@@ -95,6 +115,13 @@ mod tests {
             assert!(columns < 66 || shown.contains(&hash) && shown.contains("12.500000 FTNS"), "{columns}:\n{shown}");
             assert_eq!(shown.contains("escrow:"), columns < 110, "{columns}:\n{shown}");
         }
+    }
+
+    #[test]
+    fn figures_stay_in_columns() {
+        let rows = vec![["KE", "1", "2", "3"].map(str::to_owned).to_vec()];
+        let lines = fitted(&["of", "parts", "green", "paid"], &[1, 2, 3], rows, 20);
+        assert_eq!(lines, [" of  parts  green", " KE      1      2", "", " of  paid", " KE     3"]);
     }
 
     #[test]

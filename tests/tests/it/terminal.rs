@@ -73,7 +73,8 @@ fn top(tmux: &Tmux, mesh: &mut TestMesh) {
     tmux.press(&["C-c"]);
     tmux.shows("code 0\nsane");
     tmux.press(&[r#"until "$M" mesh statistics; do sleep 1; done"#, "Enter"]);
-    tmux.shows("of: global");
+    // Too wide, and so continued below itself.
+    tmux.shows("\n\n of ");
 }
 
 /// A terminal of 80 by 24 with a shell in it, known by its socket.
