@@ -16,6 +16,8 @@ use crate::sectors::{ControlAnswer, ControlRequest};
 
 /// An office that is not filled so long after its holder went will not be soon: longer than a lease, and than an election.
 const SUCCESSION_MS: u64 = 8_000;
+/// A new lead can tell its agents when T is only after its first exchanges with their clocks.
+const SETTLE: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Nobody waits for less than one agent in so many.
@@ -50,9 +52,13 @@ impl MeshHandle {
 
     /// Holds a plan back while agents that it means live and have nobody above them. One that names its T is never held.
     pub(crate) async fn await_successors(&self, plan: &PlanRequest) {
-        let asked = monotonic();
+        let (asked, mut was_held) = (monotonic(), false);
         while plan.at_us.or(plan.in_us).is_none() && self.has_orphans(plan, &self.departures.recent(asked)).await {
+            was_held = true;
             tokio::time::sleep(LOOK_EVERY).await;
+        }
+        if was_held {
+            tokio::time::sleep(SETTLE).await;
         }
     }
 
