@@ -1,4 +1,4 @@
-// node tests/page/pictures.js PROGRAM [FLAGS OF `testnet up`]: starts a local mesh, hurts it, and takes docs/figures/page-*.png.
+// node tests/page/pictures.js PROGRAM: starts local meshes, hurts one, and takes docs/figures/page-*.png.
 // Needs .tools/browser.sh, pngquant and the font Inter.
 
 import assert from 'node:assert/strict';
@@ -6,10 +6,9 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { ROOT, eventually, launch, newWindow, shows } from './browser.js';
-import { openCrowd } from './crowd.js';
 import { network } from './network.js';
 
-const [program, ...flags] = process.argv.slice(2);
+const [program] = process.argv.slice(2);
 const browser = await launch();
 const screen = await newWindow(browser, { viewport: { width: 1440, height: 1180 } });
 
@@ -38,7 +37,7 @@ async function withMesh(size, scene) {
   }
 }
 
-await withMesh(flags, async (net, dashboard) => {
+await withMesh([], async (net, dashboard) => {
   await eventually(() => fetch(net.api));
   const page = await screen.open(net.api);
   await shows(page, '#mesh-sum', /^[1-9]/);
@@ -66,11 +65,12 @@ await withMesh(flags, async (net, dashboard) => {
   await shows(page, '#notice', /^$/);
   await take('frozen', page, 'dark');
   await net.run('thaw', '--scope', 'sector:1', '--reason', 'mended');
+  await shows(page, '#mesh-sum', /^600 of 600/);
 
   // Held, for the network starts again what ends.
   const pids = net.nodes.slice(-2).map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
-  await shows(page, '#legend', /gone/);
+  await shows(page, '#legend', /gone 150/);
   await shows(page, '#health', /trouble|warning/);
   await take('broken', page, 'light', true);
   pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
@@ -80,7 +80,12 @@ await withMesh(['--nodes', '1', '--agents', '5'], async (net, dashboard) => {
   const page = await screen.open(await dashboard());
   await shows(page, '#node-tiles', /5 of 5/);
   await take('small', page, 'light');
-  const crowd = await openCrowd(screen, net.api);
-  await take('30000', crowd, 'dark', false, crowd.locator('#mesh'));
+});
+
+await withMesh(['--nodes', '30', '--agents', '30000'], async (net, dashboard) => {
+  const page = await screen.open(await dashboard());
+  await shows(page, '#mesh-sum', /^30.000 of/);
+  await shows(page, '#node-tiles', /1.000 of/);
+  await take('30000', page, 'dark');
 });
 await browser.close();
