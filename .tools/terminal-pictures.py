@@ -98,7 +98,7 @@ def troubles():
 
 def newcomer(join):
     api = "127.0.0.1:17499"
-    node = subprocess.Popen([PROGRAM, *join, "--api-listen", api], stdout=subprocess.DEVNULL)
+    node = subprocess.Popen([PROGRAM, *join, "--api-listen", api], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     atexit.register(node.kill)
     until("a node that starts", lambda: '"wait"' in run(PROGRAM, "status", "--json", "--api", api, check=False))
     picture("status-starting", f"status --api {api}")
