@@ -88,9 +88,10 @@ fn a_snapshot_with_seals_that_no_log_makes_is_refused() {
     assert_eq!(kept, (DAY + 5..DAY + 9).collect::<Vec<_>>());
     let good = state.snapshot();
     assert!(SectorState::restore(SECTOR, &good).is_ok());
-    // The last two seals, 40 bytes each, become one and the same.
-    let (head, last) = good.split_at(good.len() - 40);
-    let twice = [&head[..head.len() - 40], last, last].concat();
+    // The last two seals, 72 bytes each and before the conflicts, become one and the same.
+    let (good, conflicts) = good.split_at(good.len() - encode(state.conflicts()).len());
+    let (head, last) = good.split_at(good.len() - 72);
+    let twice = [&head[..head.len() - 72], last, last, conflicts].concat();
     assert!(matches!(SectorState::restore(SECTOR, &twice), Err(SectorStateError::Seals(_))));
 }
 

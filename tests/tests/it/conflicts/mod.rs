@@ -35,7 +35,7 @@ fn liars_are_quarantined_the_honest_are_not_and_no_conflict_is_lost() {
     let all = machines(&mesh);
     let of = |host| all.iter().filter(|row| row.host.0 == host).map(|row| row.agent).collect::<Vec<_>>();
     let (first, second, third) = (of(1), of(2), of(3));
-    let (honest, probed, lost, forger, loud, cheat) = (first[0], second[0], second[1], second[2], third[0], third[1]);
+    let (honest, forger, probed, lost, cheat, loud) = (first[0], second[0], second[1], second[2], third[0], third[1]);
     // These take their time, and are looked at last.
     set_fault(&mesh, 2, &[probed], Some(Fault::Lie));
     set_fault(&mesh, 2, &[lost], Some(Fault::WrongContext));
@@ -110,7 +110,8 @@ fn false_outputs_are_not_handed_on(mesh: &TestMesh, shell: &Shell, honest: Agent
 fn machines(mesh: &TestMesh) -> Vec<AgentRow> {
     let mut all: Vec<AgentRow> = mesh.api(1).get("/v1/mesh/agents?limit=1000").unwrap();
     all.retain(|row| row.class != AgentClass::F);
-    all.sort_by_key(|row| (row.class, row.agent));
+    // First those that can run tasks.
+    all.sort_by_key(|row| (row.class == AgentClass::A, row.class, row.agent));
     all
 }
 
