@@ -6,7 +6,9 @@ use futures::future::join_all;
 use mesh30k_core::health::{Mode, ProbeOutcome, WITNESSES_ASKED};
 use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_p2p::RequestError;
 
+use crate::mesh::AskError;
 use crate::sectors::{ControlAnswer, ControlRequest, SectorHandle, voters};
 
 /// Three failures in a row are no transient ones. Each pause before a try is lengthened by up to as much again.
@@ -49,5 +51,10 @@ pub(crate) async fn witness(sectors: &SectorHandle, asker: Option<NodeId>, host:
 
 async fn ping(sectors: &SectorHandle, host: NodeId) -> bool {
     let timeout = if sectors.health().mode() > Some(Mode::Full) { 2 * PING_TIMEOUT } else { PING_TIMEOUT };
-    host == sectors.me() || sectors.post().ask(host, ControlRequest::Probe(host), Priority::High, timeout).await.is_ok()
+    if host == sectors.me() {
+        return true;
+    }
+    let answer = sectors.post().ask(host, ControlRequest::Probe(host), Priority::High, timeout).await;
+    // Who refuses is there.
+    matches!(answer, Ok(_) | Err(AskError::Network { source: RequestError::Busy | RequestError::Refused { .. }, .. }))
 }
