@@ -207,6 +207,10 @@ impl Replicator {
             return Ok(None);
         }
         self.attached.on_restored(agent);
+        if silent > 0 {
+            let reason = format!("restored without {silent} of its holders, who may have had a newer one");
+            self.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "checkpoint at risk", reason);
+        }
         from.map(Some).ok_or(RepairError::Gone)
     }
 

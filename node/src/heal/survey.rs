@@ -112,7 +112,8 @@ impl<'a> Survey<'a> {
         // A host speaks for its own agents only, of two things each.
         let own = self.agents.iter().filter(|agent| agent.node == host);
         let own: BTreeSet<String> = own.map(|agent| Scope::Agent(agent.id).to_string()).collect();
-        let steps = steps.into_iter().filter(|step| own.contains(&step.subject)).take(own.len() * 2);
+        let is_hosts = |step: &HealStep| matches!(step.action, HealAction::Checkpoint | HealAction::Restart);
+        let steps = steps.into_iter().filter(is_hosts).filter(|step| own.contains(&step.subject)).take(own.len() * 2);
         Ok(steps.map(|step| HealStep { detail: one_line(&step.detail), ..step }).collect())
     }
 

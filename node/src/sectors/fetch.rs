@@ -70,6 +70,11 @@ impl SectorHandle {
         }
     }
 
+    /// What a peer is told. Started again, a coordinator remembers its election and has not its office.
+    pub(crate) fn who_leads(&self, sector: SectorId) -> Option<Coordinator> {
+        self.coordinator_of(sector).filter(|it| it.node != self.me() || self.coordinated().contains(&sector))
+    }
+
     async fn fetch_from(&self, node: NodeId, sector: SectorId, after: Fencing) -> bool {
         let question = ControlRequest::News { sector, after };
         let (news, coordinator) = match self.post().ask(node, question, Priority::Normal, ASK_TIMEOUT).await {

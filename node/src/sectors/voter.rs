@@ -217,6 +217,9 @@ impl Voter {
                 seat.coordinator.set_members(clusters, others, now);
                 seat.coordinator.set_sectors(roster.sectors.len());
                 seat.coordinator.on_elected(leadership.term, &seat.state, now);
+                // The election dialled every voter. Else the leases of a dead predecessor would be renewed once more.
+                let voters = members::voters(&roster, self.sector).iter().copied();
+                voters.filter(|voter| !self.hub.post().reaches(*voter)).for_each(|gone| seat.coordinator.on_down(gone));
                 if let Some(leased_until) = seat.state.leases().iter().map(|lease| lease.until).max() {
                     let agents = roster.clusters_of(self.sector).map(|cluster| cluster.agents.len() as u64).sum();
                     self.hub.books().write(self.sector, |book| book.on_takeover(now, leased_until, agents));

@@ -94,7 +94,7 @@ impl Dispatcher {
             (Ok(ControlMessage::Request(question)), Some(reply)) => {
                 let answer = match question {
                     ControlRequest::Clock => self.clock(received),
-                    ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.coordinator_of(sector)),
+                    ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.who_leads(sector)),
                     ControlRequest::News { sector, after } => self.sectors.answer_news(sector, after),
                     ControlRequest::BreakerOrders(theirs) => {
                         ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
