@@ -6,6 +6,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { ROOT, eventually, launch, newWindow, shows } from './browser.js';
+import { openCrowd } from './crowd.js';
 import { network } from './network.js';
 
 const [program] = process.argv.slice(2);
@@ -80,12 +81,7 @@ await withMesh(['--nodes', '1', '--agents', '5'], async (net, dashboard) => {
   const page = await screen.open(await dashboard());
   await shows(page, '#node-tiles', /5 of 5/);
   await take('small', page, 'light');
-});
-
-await withMesh(['--nodes', '30', '--agents', '30000'], async (net, dashboard) => {
-  const page = await screen.open(await dashboard());
-  await shows(page, '#mesh-sum', /^30.000 of/);
-  await shows(page, '#node-tiles', /1.000 of/);
-  await take('30000', page, 'dark');
+  const crowd = await openCrowd(screen, net.api);
+  await take('30000', crowd, 'dark', false, crowd.locator('#mesh'));
 });
 await browser.close();
