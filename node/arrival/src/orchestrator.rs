@@ -105,7 +105,9 @@ impl Orchestrator {
         }
         let now = context.clock.now();
         for (until_us, ask) in std::mem::take(&mut self.waiting) {
-            if until_us > now.wall_us && !self.has_reports_for(context, &ask, &now) {
+            if until_us <= now.wall_us {
+                self.watching.give_up(now.wall_us);
+            } else if !self.has_reports_for(context, &ask, &now) {
                 self.waiting.push((until_us, ask));
                 continue;
             }
@@ -136,7 +138,7 @@ impl Orchestrator {
             Ask::Start(event, Admission::InTime, _) => topology.sector_of(&event.event),
         };
         let mut meant = topology.roster().sectors.keys().filter(|sector| only.is_none_or(|one| one == **sector));
-        meant.all(|sector| self.watching.is_fresh(*sector, now.wall_us))
+        meant.all(|sector| !self.watching.awaits(*sector, now.wall_us))
     }
 
     /// Starts an event: checks it, fixes its denominators, sends it down.

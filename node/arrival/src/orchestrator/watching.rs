@@ -25,6 +25,8 @@ pub(super) struct Watching {
     asked: BTreeMap<SectorId, (NodeId, i64)>,
     /// When each sector reported last.
     heard: BTreeMap<SectorId, i64>,
+    /// Sectors that were waited for in vain, and have not reported since.
+    missed: BTreeSet<SectorId>,
     /// Until when every sector is watched.
     all_until_us: i64,
     /// Machine agents of each watched sector, by the roster.
@@ -47,6 +49,7 @@ impl Watching {
         };
         self.asked.retain(|sector, _| sectors.contains(sector));
         self.heard.retain(|sector, _| sectors.contains(sector));
+        self.missed.retain(|sector| sectors.contains(sector));
         self.machines.retain(|sector, _| sectors.contains(sector));
         for sector in sectors.iter().copied() {
             self.machines.entry(sector).or_insert_with(|| topology.machines_of(sector));
@@ -65,6 +68,7 @@ impl Watching {
     /// A sector's report came.
     pub(super) fn on_report(&mut self, sector: SectorId, now_us: i64) {
         self.heard.insert(sector, now_us);
+        self.missed.remove(&sector);
     }
 
     /// The roster changed.
@@ -72,7 +76,16 @@ impl Watching {
         self.machines.clear();
     }
 
-    pub(super) fn is_fresh(&self, sector: SectorId, now_us: i64) -> bool {
+    /// A lost sector is waited for once: an event that waited again after its plan would always be too late for its T.
+    pub(super) fn give_up(&mut self, now_us: i64) {
+        self.missed = self.machines.keys().copied().filter(|sector| !self.is_fresh(*sector, now_us)).collect();
+    }
+
+    pub(super) fn awaits(&self, sector: SectorId, now_us: i64) -> bool {
+        !self.is_fresh(sector, now_us) && !self.missed.contains(&sector)
+    }
+
+    fn is_fresh(&self, sector: SectorId, now_us: i64) -> bool {
         self.heard.get(&sector).is_some_and(|at| now_us.saturating_sub(*at) <= FRESH_US)
     }
 
@@ -89,5 +102,21 @@ impl Watching {
     /// Sectors that do.
     pub(super) fn reporting(&self) -> u32 {
         u32::try_from(self.heard.len()).unwrap_or(u32::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_sector_is_waited_for_once_each_time_it_is_lost() {
+        let sector = SectorId(1);
+        let mut watching = Watching { machines: [(sector, 9)].into(), ..Watching::default() };
+        assert!(watching.awaits(sector, 0));
+        watching.give_up(0);
+        assert!(!watching.awaits(sector, 0));
+        watching.on_report(sector, 0);
+        assert_eq!([FRESH_US, FRESH_US + 1].map(|now_us| watching.awaits(sector, now_us)), [false, true]);
     }
 }
