@@ -111,6 +111,7 @@ def scenes(home, mesh):
     run(PROGRAM, "event", "cascade")
     scene("well")
     run(PROGRAM, "freeze", "--scope", "sector:1", "--reason", "drill", "--minutes", "10")
+    until("heartbeats that tell of it", lambda: "300 frozen" in run(PROGRAM, "status"))
     scene("frozen")
     run(PROGRAM, "thaw", "--scope", "sector:1", "--reason", "over")
     newcomer(re.search(r"mesh30k (join\s+\S+\s+--dir\s+\S+)", log.read_text())[1].split())
@@ -118,7 +119,7 @@ def scenes(home, mesh):
     nodes = [int(pid) for pid in run("pgrep", "-P", str(mesh.pid)).split()]
     try:
         os.kill(nodes[3], signal.SIGSTOP)
-        until("the loss of a host", lambda: {"mesh", "mode"} & troubles())
+        until("the loss of a host", lambda: "mode" in troubles())
         run(PROGRAM, "event", "cascade", check=False)
         picture("why-late", "why late")
         os.kill(nodes[2], signal.SIGSTOP)
