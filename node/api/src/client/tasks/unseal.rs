@@ -10,9 +10,11 @@ use crate::tasks::{UnsealAnswer, UnsealRequest};
 
 /// How a node says that the host is out of reach, or has not seen the payment yet.
 const NOT_NOW: u16 = 503;
+/// Enough for a node to start again. Not the task's deadline: a host that has its pay could hold the requester until then.
+const WAIT_MAX_US: i64 = 120_000_000;
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Opens the answers that [`super::pay`] paid for. A node that is away is waited for as long as the work might have taken.
+/// Opens the answers that [`super::pay`] paid for. A node that is away is waited for, two minutes at most.
 ///
 /// # Errors
 /// [`TaskError::Sealed`] when a host gives no key, or one that does not open what it signed.
@@ -20,8 +22,8 @@ pub fn unseal(client: &ApiClient, order: &TaskOrder, mut paid: TaskResult) -> Re
     if order.module.skill().is_none() {
         return Ok(paid);
     }
-    let end_us = wall_us().saturating_add_unsigned(order.deadline_ms.saturating_mul(1_000));
     for part in &mut paid.parts {
+        let end_us = wall_us().saturating_add(WAIT_MAX_US);
         let request = UnsealRequest { release: part.release, sealed_hex: hex::encode(&part.output) };
         let opened: UnsealAnswer = loop {
             match client.post("/v1/tasks/unseal", &request) {
