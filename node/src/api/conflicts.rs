@@ -100,7 +100,7 @@ async fn plant(State(state): State<ApiState>, Body(plant): Body<Plant>) -> Resul
         Plant::Conflicts { conflicts, .. } if conflicts.len() > PAGE_MAX => {
             return Err(ApiError::too_large(format!("{} conflicts; plant {PAGE_MAX} at a time", conflicts.len())));
         }
-        Plant::Conflicts { sector, conflicts } => state.member()?.conflicts.plant(sector, conflicts).await?,
+        Plant::Conflicts { sector, conflicts } => state.member()?.conflicts.log_unexamined(sector, conflicts).await?,
     }
     Ok(Json(()))
 }

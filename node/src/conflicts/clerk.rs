@@ -35,7 +35,7 @@ impl ConflictHandle {
     }
 
     /// For the harness: logs conflicts with the findings that they bring, past every budget.
-    pub(crate) async fn plant(&self, sector: SectorId, conflicts: Vec<Conflict>) -> Result<(), ConflictError> {
+    pub(crate) async fn log_unexamined(&self, sector: SectorId, conflicts: Vec<Conflict>) -> Result<(), ConflictError> {
         self.clerk(sector)?.commit(SectorEntry::Conflicts(conflicts)).await
     }
 }
