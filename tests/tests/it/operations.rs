@@ -247,8 +247,9 @@ fn a_dead_node_stays_in_the_denominator(setup: &mut Setup) {
     let partial = wait_until("a gather without node 3", Duration::from_secs(60), || {
         let ready = setup.mesh.api(1).text("/readyz").unwrap();
         assert!(ready.starts_with("ready"), "the others serve: {ready}");
-        // Without a third of its agents the mesh soon refuses ordinary events.
-        let answer = setup.shell.run(&[&words[..], &["--priority", "3", "--json"]].concat());
+        // Without a third of its agents the mesh soon refuses ordinary events. Thrown, for in a held event others
+        // take the places of the dead, and may leave none of them missing.
+        let answer = setup.shell.run(&[&words[..], &["--priority", "3", "--strategy", "throw", "--json"]].concat());
         match serde_json::from_str::<Value>(&answer.stdout) {
             Ok(value) if word(&value, "/gather/outcome") == "PARTIAL" => Ok(value),
             Ok(value) => Err(value.to_string()),
