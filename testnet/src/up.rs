@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_config::datadir;
 use mesh30k_config::running::{self, Announced, RunningNode, RunningTestnet};
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
-use mesh30k_terminal::{COLUMNS, Console, grouped, wrap};
+use mesh30k_terminal::{Console, grouped};
 
 use crate::demo::{Stage, cascades, closing, forming, freeze, task, vote};
 use crate::launcher::Fleet;
@@ -313,18 +313,15 @@ fn invite(console: &Console, layout: &Layout, is_found: bool, dashboard: Result<
         Err(error) => console.text(&format!("There is no dashboard ({error:#}). Watch it at {}", page(layout))),
     }
     console.note("In another terminal, try:");
-    for command in [
-        "mesh tree".to_owned(),
-        "event cascade --strategy hold".to_owned(),
-        "ledger send 12.5 bob --from alice --memo lunch".to_owned(),
-    ] {
+    for command in ["top", "event cascade --strategy hold", "ledger send 12.5 bob --from alice --memo lunch"] {
         console.line(&format!("  {program}{named} {command}"));
     }
     // A folder of its own: another guest's may be that of an earlier network.
     let guest = layout.dir.join("guest");
     let join = format!("{program} join {} --dir {}", layout.network_file().display(), guest.display());
     console.note("Join it with a node of your own:");
-    wrap(&join, "  ", COLUMNS).iter().for_each(|line| console.line(line));
+    // Not wrapped: it is there to be pasted.
+    console.line(&format!("  {join}"));
     console.note("Ctrl-C stops everything.");
 }
 
