@@ -3,10 +3,10 @@
 #
 #   .tools/replay-data.sh FOLDER     FOLDER holds latency-seattle, latency-planetlab, latency-cities, latency-aws,
 #                                    churn-tor, workload-azure-llm, workload-cluster, carbon-hourly-us, carbon-annual-owid,
-#                                    carbon-annual-electricitymaps, cloud-regions-gcp and countries
+#                                    carbon-annual-electricitymaps and countries
 #
 # Written: node/core/data/{seattle,planetlab,cities,aws}.csv.gz, testnet/sim/data/{churn,arrivals}.csv.gz,
-# ledger/data/{carbon_intensity,countries,cloud_regions}.csv, ledger/odbl/data/zones.csv,
+# ledger/data/{carbon_intensity,countries}.csv, ledger/odbl/data/zones.csv,
 # testnet/data/{carbon_hourly_us,llm_requests,cluster_jobs}.csv.gz. Formats, sources and licences: the README.md beside each.
 # A sample is every k-th row in the order of the source, so it leans towards no kind of link.
 set -euo pipefail
@@ -111,15 +111,6 @@ countries() {
             $(at + 13), $(at + 14), $(at + 16) == "" ? "" : int($(at + 16) * 1000000 + 0.5) }' "$from/countries/countries.csv" | sort
 }
 
-# The latest year of each region; shares become parts per million, blank where the provider gives none.
-cloud_regions() {
-    echo "region,grid_mg_co2e_per_kwh,carbon_free_ppm,year"
-    awk -F, 'NR > 1 && $1 >= year[$2] { year[$2] = $1; grid[$2] = $NF; free[$2] = $(NF - 1) }
-        END { for (region in year) printf "%s,%d,%s,%d\n", region, grid[region] * 1000,
-            free[region] == "" ? "" : int(free[region] * 1000000 + 0.5), year[region] }' \
-        "$from/cloud-regions-gcp/regions_2019_2023.csv" | sort
-}
-
 # The latest year of each zone, parts of countries included.
 zones() {
     echo "zone,mg_co2e_per_kwh,renewable_ppm,carbon_free_ppm,year"
@@ -136,7 +127,6 @@ churn | gzip -9n >"$root/testnet/sim/data/churn.csv.gz"
 arrival_gaps | gzip -9n >"$root/testnet/sim/data/arrivals.csv.gz"
 carbon_intensity >"$root/ledger/data/carbon_intensity.csv"
 countries >"$root/ledger/data/countries.csv"
-cloud_regions >"$root/ledger/data/cloud_regions.csv"
 zones >"$root/ledger/odbl/data/zones.csv"
 cluster_jobs | gzip -9n >"$root/testnet/data/cluster_jobs.csv.gz"
 install -m 644 "$from/workload-azure-llm/conv_first70pct.csv.gz" "$root/testnet/data/llm_requests.csv.gz"

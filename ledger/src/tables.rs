@@ -1,5 +1,5 @@
 //! Public data as genesis tables: carbon intensities, the access list, the vulnerable list. What a chain's genesis holds decides;
-//! these only fill it. Sources, licences and how the files were made: `data/README.md`, `odbl/data/README.md`.
+//! these only fill it. Sources, licences and how the files were made: `data/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -9,8 +9,6 @@ use crate::types::Region;
 
 const INTENSITIES: &str = include_str!("../data/carbon_intensity.csv");
 const COUNTRIES: &str = include_str!("../data/countries.csv");
-const CLOUD_REGIONS: &str = include_str!("../data/cloud_regions.csv");
-const ZONES: &str = include_str!("../odbl/data/zones.csv");
 
 /// From this ND-GAIN vulnerability on (0 to 1, here parts per million) a country is in the vulnerable list.
 pub const VULNERABLE_FROM_PPM: u32 = 500_000;
@@ -69,16 +67,6 @@ impl Country {
     }
 }
 
-/// A data centre region of a cloud, or an electricity zone: yearly averages.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GridAverage {
-    /// Milligrams of CO2e a kilowatt-hour.
-    pub mg_per_kwh: u64,
-    /// Carbon-free share in parts per million (for a cloud: its purchases included), where known.
-    pub carbon_free_ppm: Option<u32>,
-    pub year: u16,
-}
-
 /// The tables of a genesis. A country without an intensity gets the plain mean of those that have one.
 ///
 /// # Errors
@@ -127,43 +115,6 @@ pub fn countries() -> Result<Vec<Country>, TableError> {
         });
     }
     Ok(countries)
-}
-
-/// Google Cloud regions by name, such as `europe-west1`.
-///
-/// # Errors
-/// A damaged file.
-pub fn cloud_regions() -> Result<BTreeMap<&'static str, GridAverage>, TableError> {
-    let mut regions = BTreeMap::new();
-    for (line, fields) in rows::<4>("cloud regions", CLOUD_REGIONS, "REGION,MG_PER_KWH,CARBON_FREE_PPM,YEAR") {
-        let [name, mg, carbon_free, year] = fields.map_err(|error| line.refuse(error))?;
-        let average = GridAverage {
-            mg_per_kwh: line.read(mg)?,
-            carbon_free_ppm: line.read_if_any(carbon_free)?,
-            year: line.read(year)?,
-        };
-        regions.insert(name, average);
-    }
-    Ok(regions)
-}
-
-/// Electricity zones by their Electricity Maps name, such as `IN-WE`; parts of countries, where a node knows its own. Open
-/// Database License: kept apart from the tables of the genesis.
-///
-/// # Errors
-/// A damaged file.
-pub fn zones() -> Result<BTreeMap<&'static str, GridAverage>, TableError> {
-    let mut zones = BTreeMap::new();
-    for (line, fields) in rows::<5>("zones", ZONES, "ZONE,MG_PER_KWH,RENEWABLE_PPM,CARBON_FREE_PPM,YEAR") {
-        let [name, mg, _, carbon_free, year] = fields.map_err(|error| line.refuse(error))?;
-        let average = GridAverage {
-            mg_per_kwh: line.read(mg)?,
-            carbon_free_ppm: line.read_if_any(carbon_free)?,
-            year: line.read(year)?,
-        };
-        zones.insert(name, average);
-    }
-    Ok(zones)
 }
 
 /// Where the genesis tables come from.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join_all, select_ok};
 use libp2p::multiaddr::Protocol;
 use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::{Priority, Sealer};
+use mesh30k_core::wire::Sealer;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::NodeId;
@@ -170,7 +170,7 @@ async fn greet(control: &Control, events: &mut Events, socket: SocketAddr) -> Re
 async fn clock_ahead_ms(control: &Control, context: &ChainContext, peer: PeerId) -> Option<i64> {
     let mut sealer = Sealer::new(context, NodeId(0), 0);
     let (sent, question) = (TimeUs(wall_us()), encode(&ControlMessage::Request(ControlRequest::Clock)));
-    let question = sealer.seal(sent, TimeUs(i64::MAX), Priority::Normal, question).encode().ok()?;
+    let question = sealer.seal(sent, TimeUs(i64::MAX), question).encode().ok()?;
     let answer = control.request(peer, lanes::CONTROL, question.into(), LAYER_TIMEOUT).await.ok()?;
     let halfway_ms = sent.0.midpoint(wall_us()) / 1_000;
     halfway_ms.checked_sub_unsigned(sealer.open(sent, &answer).ok()?.id.unix_ms())

@@ -1,5 +1,7 @@
 //! The genesis tables against figures known from elsewhere.
 
+use std::collections::BTreeMap;
+
 use mesh30k_ledger::tables;
 use mesh30k_ledger::types::Region;
 
@@ -52,16 +54,15 @@ fn the_lists_follow_their_rules() {
 }
 
 #[test]
-fn zones_and_cloud_regions_say_much_the_same_as_the_countries() {
-    let (zones, clouds) = (tables::zones().unwrap(), tables::cloud_regions().unwrap());
-    assert_eq!((zones.len(), clouds.len()), (352, 40));
-    assert_eq!(zones["IN-WE"].mg_per_kwh, 662_000);
-    assert_eq!(clouds["europe-west9"].year, 2023);
+fn another_publisher_says_much_the_same_of_the_countries() {
+    let rows = include_str!("../../odbl/data/zones.csv").lines().skip(1).map(|row| row.split(',').collect::<Vec<_>>());
+    let zones: BTreeMap<&str, u64> = rows.map(|fields| (fields[0], fields[1].parse().unwrap())).collect();
+    assert_eq!((zones.len(), zones["IN-WE"]), (352, 662_000));
     let regions = tables::regions().unwrap();
     let mut ratios: Vec<u64> = regions
         .intensities_mg_per_kwh
         .iter()
-        .filter_map(|(country, mg)| (zones.get(country.as_str())?.mg_per_kwh * 1_000).checked_div(*mg))
+        .filter_map(|(country, mg)| (zones.get(country.as_str())? * 1_000).checked_div(*mg))
         .collect();
     ratios.sort_unstable();
     // Production and consumption, two years apart, two publishers: the middle of a hundred countries must still agree.

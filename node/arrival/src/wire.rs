@@ -8,7 +8,7 @@ use mesh30k_core::council::{ToConvener, ToHost};
 use mesh30k_core::event::{DownMessage, EventId, HostMessage, HostReply, LeadTimeReport, Probe, UpMessage};
 use mesh30k_core::lead::Tenure;
 use mesh30k_core::wire::{
-    Envelope, Frame, HlcClock, MAX_BODY_BYTES, MessageIdSource, Priority, Seen, SeenIds, WireError, context_digest,
+    Envelope, Frame, HlcClock, MAX_BODY_BYTES, MessageIdSource, Seen, SeenIds, WireError, context_digest,
 };
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
@@ -102,21 +102,6 @@ impl Message {
         matches!(self, Self::Up { message: UpMessage::Aggregate(_), .. })
     }
 
-    /// What it is in queues: what a deadline hangs on goes first.
-    fn priority(&self) -> Priority {
-        match self {
-            Self::Down { .. } | Self::Host { message: HostMessage::Prepare(_) | HostMessage::Stage(_), .. } => {
-                Priority::High
-            }
-            Self::Host { message: HostMessage::Cancel { .. } | HostMessage::Rights(_), .. } => Priority::Critical,
-            Self::ToHost(_) | Self::ToConvener(_) => Priority::High,
-            Self::Watch { .. } => Priority::Background,
-            Self::Up { .. } | Self::LeadTimes { .. } | Self::Reply { .. } | Self::Bundle { .. } | Self::Host { .. } => {
-                Priority::Normal
-            }
-        }
-    }
-
     fn expires_us(&self, now: &Now) -> i64 {
         let void = now.mesh.plus_us(MESSAGE_TTL_US).0;
         match self {
@@ -168,7 +153,7 @@ impl Sealer {
         let id = self.ids.next_id(u64::try_from(now.mesh.0 / 1_000).unwrap_or(0));
         let expires = mesh30k_core::time::TimeUs(message.expires_us(now));
         let stamp = self.hlc.tick(now.mesh);
-        let envelope = Envelope::new(self.chain, id, stamp, expires, message.priority(), encode(message));
+        let envelope = Envelope::new(self.chain, id, stamp, expires, encode(message));
         let envelope =
             if message.is_aggregate() { envelope.sign(Domain::FoldedAck, &self.context, &self.key) } else { envelope };
         Ok(Bytes::from(envelope.encode()?))

@@ -8,8 +8,6 @@
 //! DIR/keys/      unattended keys of the node
 //! DIR/signlog    the votes this validator signed; never part of a backup
 //! DIR/checkpoints/  sealed state of its attached agents, and copies that it keeps for others
-//! DIR/tasks/     workspaces of tasks
-//! DIR/logs/      evidence and logs
 //! ```
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -22,7 +20,7 @@ use rustix::fs::{FlockOperation, flock};
 /// Bytes read of a lock or id file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;
 /// Subfolders made when the folder is opened.
-const FOLDERS: [&str; 4] = ["db", "keys", "tasks", "logs"];
+const FOLDERS: [&str; 2] = ["db", "keys"];
 /// The file that says that there was a database.
 const DATABASE_MADE: &str = "db_made";
 
@@ -177,18 +175,6 @@ impl DataDir {
     #[must_use]
     pub fn attached(&self) -> PathBuf {
         self.path().join("attached")
-    }
-
-    /// Folder of task workspaces.
-    #[must_use]
-    pub fn tasks(&self) -> PathBuf {
-        self.path.join("tasks")
-    }
-
-    /// Folder of logs and evidence.
-    #[must_use]
-    pub fn logs(&self) -> PathBuf {
-        self.path.join("logs")
     }
 }
 
@@ -369,7 +355,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
         let open = DataDir::open(&dir.path().join("a/b")).unwrap();
-        for folder in [open.path().to_owned(), open.db(), open.keys(), open.tasks(), open.logs()] {
+        for folder in [open.path().to_owned(), open.db(), open.keys()] {
             assert_eq!(fs::metadata(&folder).unwrap().permissions().mode() & 0o777, 0o700, "{}", folder.display());
         }
         assert!(!open.sign_log().exists());

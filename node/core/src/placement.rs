@@ -28,8 +28,6 @@ pub struct PlacementRequest {
     pub parts: usize,
     /// Nobody dearer than this.
     pub max_price_uftns: Option<u64>,
-    /// Nobody who would finish later than this after now.
-    pub max_finish_us: Option<u64>,
     /// How much a doubled price counts against a doubled finish time, in ppm: 0 for not at all.
     pub price_weight_ppm: u32,
     /// How much a doubled carbon intensity counts against a doubled finish time, in ppm: 0 for not at all.
@@ -52,8 +50,6 @@ pub struct CarbonTable {
 pub struct Choice {
     pub agent: AgentId,
     pub host: NodeId,
-    /// When it is predicted to have finished, after now, with the parts placed on it before.
-    pub finish_us: u64,
     /// Its price for a unit of work.
     pub price_uftns: u64,
     /// Carbon intensity of its energy.
@@ -163,7 +159,6 @@ pub fn place(
         .iter()
         .map(|record| Bid { record, carbon_g_per_kwh: carbon.g_per_kwh(record.region, record.energy), placed: 0 })
         .filter(|bid| request.max_price_uftns.is_none_or(|max| bid.record.price_uftns <= max))
-        .filter(|bid| request.max_finish_us.is_none_or(|max| bid.finish_us() <= max))
         .collect();
     if bids.is_empty() {
         return Err(PlacementError::Nobody { able: able.len(), active: active.len(), unfrozen: unfrozen.len() });
@@ -219,16 +214,12 @@ fn assign(bids: &mut [Bid<'_>], request: &PlacementRequest) -> Vec<Choice> {
     let greenest = bids.iter().map(|bid| bid.carbon_g_per_kwh).min().unwrap_or(0);
     let mut on_host: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut choices = Vec::with_capacity(request.parts);
-    while choices.len() < request.parts {
+    while choices.len() < request.parts && !bids.is_empty() {
         let mut queue: BTreeSet<(u128, u32, AgentId, usize)> = bids
             .iter()
             .enumerate()
-            .filter(|(_, bid)| request.max_finish_us.is_none_or(|max| bid.finish_us() <= max))
             .map(|(at, bid)| (bid.cost(request, cheapest, greenest), 0, bid.record.agent, at))
             .collect();
-        if queue.is_empty() {
-            break;
-        }
         while choices.len() < request.parts
             && let Some((cost, assumed, agent, at)) = queue.pop_first()
         {
@@ -243,7 +234,6 @@ fn assign(bids: &mut [Bid<'_>], request: &PlacementRequest) -> Vec<Choice> {
             choices.push(Choice {
                 agent,
                 host: bid.record.host,
-                finish_us: bid.finish_us(),
                 price_uftns: bid.record.price_uftns,
                 carbon_g_per_kwh: bid.carbon_g_per_kwh,
             });

@@ -11,7 +11,6 @@ use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::report::FigureReport;
 use mesh30k_core::figures::{Granularity, Window};
 use mesh30k_core::registry::AgentState;
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
 use mesh30k_runtime::roster::RosterNode;
 use schemars::JsonSchema;
@@ -101,7 +100,7 @@ async fn version_of(mesh: &MeshHandle, node: NodeId) -> Option<String> {
     if node == mesh.me() {
         return Some(env!("CARGO_PKG_VERSION").to_owned());
     }
-    match mesh.post().ask(node, ControlRequest::Version, Priority::Normal, ASK_TIMEOUT).await.ok()? {
+    match mesh.post().ask(node, ControlRequest::Version, ASK_TIMEOUT).await.ok()? {
         ControlAnswer::Version(version) => Some(version.chars().take(VERSION_CHARS_MAX).collect()),
         _ => None,
     }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_core::health::{Mode, ProbeOutcome, WITNESSES_ASKED};
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::RequestError;
 
@@ -29,7 +28,7 @@ pub(super) async fn probe(sectors: &SectorHandle, host: NodeId, witnesses: &[Nod
     let post = sectors.post();
     let asked: Vec<NodeId> =
         witnesses.iter().copied().filter(|node| post.reaches(*node)).take(WITNESSES_ASKED).collect();
-    let ask = |node| post.ask(node, ControlRequest::Probe(host), Priority::High, WITNESS_TIMEOUT);
+    let ask = |node| post.ask(node, ControlRequest::Probe(host), WITNESS_TIMEOUT);
     let reached = join_all(asked.into_iter().map(ask)).await.into_iter().filter_map(|answer| match answer {
         Ok(ControlAnswer::Reached(is_reached)) => Some(is_reached),
         _ => None,
@@ -54,7 +53,7 @@ async fn ping(sectors: &SectorHandle, host: NodeId) -> bool {
     if host == sectors.me() {
         return true;
     }
-    let answer = sectors.post().ask(host, ControlRequest::Probe(host), Priority::High, timeout).await;
+    let answer = sectors.post().ask(host, ControlRequest::Probe(host), timeout).await;
     // Who refuses is there.
     matches!(answer, Ok(_) | Err(AskError::Network { source: RequestError::Busy | RequestError::Refused { .. }, .. }))
 }

@@ -11,7 +11,6 @@ use futures::stream::FuturesUnordered;
 use mesh30k_api::journal::ChangeKind;
 use mesh30k_core::health::{Census, HealthRules, HostStanding, OrderBook, ProbeOutcome, SectorMonitor, Thresholds};
 use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -158,7 +157,7 @@ impl<'a> Service<'a> {
             self.exchanges.push(Box::pin(async move {
                 let Some(other) = sectors.coordinator_of(sector).filter(|it| it.node != sectors.me()) else { return };
                 // What fails is tried again after the next summary.
-                let answer = sectors.post().ask(other.node, request, Priority::High, EXCHANGE_TIMEOUT).await;
+                let answer = sectors.post().ask(other.node, request, EXCHANGE_TIMEOUT).await;
                 if let Ok(ControlAnswer::BreakerOrders(theirs)) = answer {
                     sectors.health().exchange(theirs, sectors.now());
                 }

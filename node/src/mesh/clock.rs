@@ -6,7 +6,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use mesh30k_core::clock::{Anchor, AnchorChoice, ClockSet, Exchange};
 use mesh30k_core::time::{LocalTimeUs, TimeUs, round_us};
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use tokio_util::sync::CancellationToken;
@@ -173,7 +172,7 @@ const fn gap_after(made: u32, in_doubt: bool) -> Duration {
 /// the anchor's clock minus ours.
 async fn exchange(post: &Postbox, anchor: NodeId) -> Option<Exchange> {
     let sent = wall_us();
-    let answer = post.ask(anchor, ControlRequest::Clock, Priority::High, EXCHANGE_TIMEOUT).await;
+    let answer = post.ask(anchor, ControlRequest::Clock, EXCHANGE_TIMEOUT).await;
     let back = wall_us();
     match answer {
         Ok(ControlAnswer::Clock { received, answered }) => Some(Exchange {

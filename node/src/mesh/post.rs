@@ -6,7 +6,7 @@ use std::time::Duration;
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::{Envelope, Hlc, MAX_BODY_BYTES, Priority, Sealer, WireError};
+use mesh30k_core::wire::{Envelope, Hlc, MAX_BODY_BYTES, Sealer, WireError};
 use mesh30k_keys::host_keys::KeyInForce;
 use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
@@ -191,7 +191,7 @@ impl Postbox {
     }
 
     /// Sends a notice, to this node itself too. Never waits; what cannot be queued is dropped and counted.
-    pub fn notify(&self, target: NodeId, notice: ControlNotice, priority: Priority) {
+    pub fn notify(&self, target: NodeId, notice: ControlNotice) {
         if target == self.0.me {
             if self.0.local.try_send((target, notice)).is_err() {
                 self.0.metrics.count_drops("control-local", 1);
@@ -199,7 +199,7 @@ impl Postbox {
             return;
         }
         let Some(peer) = self.0.roster.load().peer_of(target) else { return };
-        let Some(bytes) = self.seal(&ControlMessage::Notice(notice), priority, NOTICE_TTL_US) else { return };
+        let Some(bytes) = self.seal(&ControlMessage::Notice(notice), NOTICE_TTL_US) else { return };
         match self.0.control.notify(peer, lanes::CONTROL, bytes) {
             Ok(()) | Err(NotifyError::Closed) => {}
             Err(error) => {
@@ -217,11 +217,10 @@ impl Postbox {
         &self,
         node: NodeId,
         question: ControlRequest,
-        priority: Priority,
         timeout: Duration,
     ) -> Result<ControlAnswer, AskError> {
         let peer = self.0.roster.load().peer_of(node).ok_or(AskError::Unknown { node })?;
-        let bytes = self.seal(&ControlMessage::Request(question), priority, UNTIL_ANSWERED_US).unwrap_or_default();
+        let bytes = self.seal(&ControlMessage::Request(question), UNTIL_ANSWERED_US).unwrap_or_default();
         let answer = self.0.control.request(peer, lanes::CONTROL, bytes, timeout).await;
         let answer = answer.map_err(|source| AskError::Network { node, source })?;
         match self.open(&answer).map_err(|source| AskError::Malformed { node, source })? {
@@ -234,18 +233,18 @@ impl Postbox {
     }
 
     /// The bytes of a message over a link; nothing when it is larger than anybody would accept.
-    pub(super) fn seal(&self, message: &impl BorshSerialize, priority: Priority, ttl_us: i64) -> Option<Bytes> {
+    pub(super) fn seal(&self, message: &impl BorshSerialize, ttl_us: i64) -> Option<Bytes> {
         let body = encode(message);
         if body.len() > MAX_BODY_BYTES {
             self.0.metrics.count_drops("control-too-large", 1);
             return None;
         }
-        self.envelope(body, priority, ttl_us).encode().ok().map(Bytes::from)
+        self.envelope(body, ttl_us).encode().ok().map(Bytes::from)
     }
 
     /// The bytes of a question or an answer on another lane.
     pub(crate) fn seal_exchange(&self, message: &impl BorshSerialize) -> Option<Bytes> {
-        self.seal(message, Priority::Normal, UNTIL_ANSWERED_US)
+        self.seal(message, UNTIL_ANSWERED_US)
     }
 
     /// Reads a message that came over a link.
@@ -265,7 +264,7 @@ impl Postbox {
     /// Signs a word of a coordinator and publishes it; one too large for gossip is left out, and whoever reads finds the
     /// gap.
     pub(crate) fn publish(&self, topic: &str, word: &SectorGossip) {
-        let envelope = self.envelope(encode(word), Priority::Normal, GOSSIP_TTL_US);
+        let envelope = self.envelope(encode(word), GOSSIP_TTL_US);
         let signed = envelope.sign(Domain::Summary, &self.0.context, &self.key());
         match signed.encode() {
             Ok(bytes) if bytes.len() <= MAX_GOSSIP_BYTES => self.publish_bytes(topic, bytes),
@@ -294,9 +293,9 @@ impl Postbox {
         self.sealer().open(self.now(), bytes)
     }
 
-    fn envelope(&self, body: Vec<u8>, priority: Priority, ttl_us: i64) -> Envelope {
+    fn envelope(&self, body: Vec<u8>, ttl_us: i64) -> Envelope {
         let now = self.now();
-        self.sealer().seal(now, now.plus_us(ttl_us), priority, body)
+        self.sealer().seal(now, now.plus_us(ttl_us), body)
     }
 
     fn sealer(&self) -> MutexGuard<'_, Sealer> {

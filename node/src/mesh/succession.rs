@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::events::PlanRequest;
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
@@ -101,7 +100,7 @@ impl MeshHandle {
 
     /// Connected is not enough: a node that was started again holds no office until it has heard of its sector.
     async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
-        let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), Priority::Normal, ASK_TIMEOUT).await;
+        let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
         matches!(answer, Ok(ControlAnswer::Leads(said @ Some(_))) if said == self.coordinator_of(sector))
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_core::lead::Fencing;
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::{NodeId, SectorId};
 
 use super::handle::{Errand, SectorHandle};
@@ -52,7 +51,7 @@ impl SectorHandle {
             return;
         }
         for node in self.whom_to_ask(sector) {
-            let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), Priority::Normal, ASK_TIMEOUT).await;
+            let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
             if let Ok(ControlAnswer::Leads(Some(coordinator))) = answer
                 && self.hear(sector, coordinator)
             {
@@ -77,7 +76,7 @@ impl SectorHandle {
 
     async fn fetch_from(&self, node: NodeId, sector: SectorId, after: Fencing) -> bool {
         let question = ControlRequest::News { sector, after };
-        let (news, coordinator) = match self.post().ask(node, question, Priority::Normal, ASK_TIMEOUT).await {
+        let (news, coordinator) = match self.post().ask(node, question, ASK_TIMEOUT).await {
             Ok(ControlAnswer::News { news, coordinator }) if news.sector == sector => (news, coordinator),
             Ok(_) => return false,
             Err(error) => {

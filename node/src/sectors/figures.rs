@@ -8,7 +8,6 @@ use futures::stream::{self, StreamExt as _};
 use mesh30k_api::events::ReleaseErrorRow;
 use mesh30k_api::report::{FigurePeriod, FigureReport, FigureRow, KeyFigures, LastEventRow};
 use mesh30k_core::figures::{Census, Counts, Excerpt, KeyFigure, LastEvent, UptimeMeter, Window};
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_runtime::{pulse, supervise};
 
@@ -97,7 +96,7 @@ impl SectorHandle {
             return Some(self.books().excerpt(sector, self.now(), window));
         }
         let question = ControlRequest::Figures { sector, window };
-        match self.post().ask(voter, question, Priority::Normal, ASK_TIMEOUT).await.ok()? {
+        match self.post().ask(voter, question, ASK_TIMEOUT).await.ok()? {
             ControlAnswer::Figures(excerpt) => Some(*excerpt),
             _ => None,
         }

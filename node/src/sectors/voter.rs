@@ -8,7 +8,6 @@ use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Group, GroupError, GroupSet, LeadershipWatch, VoterCheck};
 use mesh30k_core::lead::{CoordinatorAction, SectorEntry, SectorNews};
 use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::pulse;
@@ -269,7 +268,7 @@ impl Voter {
             }
             CoordinatorAction::AskFull { host, newest } => {
                 let notice = ControlNotice::AskFull { sector: self.sector, newest };
-                self.hub.post().notify(host, notice, Priority::Normal);
+                self.hub.post().notify(host, notice);
             }
         }
     }

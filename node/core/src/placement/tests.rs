@@ -101,7 +101,7 @@ proptest! {
         placed.iter().for_each(|choice| *counts.entry(choice.agent.0).or_default() += 1);
         let (most, least) = (*counts.values().max().unwrap(), parts / zs.len());
         prop_assert!(most <= parts.div_ceil(zs.len()) && (parts < zs.len() || counts.values().all(|n| *n >= least)));
-        let first: Vec<u64> = placed.iter().take(zs.len()).map(|choice| choice.finish_us).collect();
+        let first: Vec<u64> = placed.iter().take(zs.len()).map(|choice| zs[choice.agent.0 as usize - 1]).collect();
         prop_assert!(first.is_sorted());
         let mut sorted = zs;
         sorted.sort_unstable();

@@ -7,7 +7,6 @@ use mesh30k_ledger::codec::{self, CodecError};
 use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::Hash;
-use serde::{Deserialize, Serialize};
 
 /// The protocol version this build writes.
 pub const PROTOCOL_VERSION: u16 = 1;
@@ -22,26 +21,7 @@ const VERSIONS_ANSWER: u16 = 0;
 /// Most versions an answer may list.
 const MAX_VERSIONS: usize = 32;
 
-/// How urgent a message is, for whoever looks into its envelope. No queue does: they are first come, first served, and a full one takes
-/// nothing more.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, BorshSerialize, BorshDeserialize,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum Priority {
-    /// 0: may be dropped without harm.
-    Background,
-    /// 1: ordinary traffic.
-    Normal,
-    /// 2: what a deadline hangs on.
-    High,
-    /// 3: freezes, thaws and what keeps the mesh together.
-    Critical,
-}
-
 /// A mesh message: what everybody on its way needs to judge it, and a body for its receiver.
-///
-/// Nothing reads `priority` on the way: it is for whoever traces messages.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Envelope {
     /// Protocol version, first in every version's encoding.
@@ -54,8 +34,7 @@ pub struct Envelope {
     pub hlc: Hlc,
     /// Mesh time after which the message is void.
     pub expires: MeshTimeUs,
-    pub priority: Priority,
-    /// Room to grow.
+    /// Room to grow: what a later version puts here is signed and relayed by this one.
     pub extensions: Extensions,
     /// The message itself, in the encoding of its lane.
     pub body: Vec<u8>,
@@ -151,21 +130,13 @@ impl Frame {
 impl Envelope {
     /// An unsigned message of this build's version.
     #[must_use]
-    pub const fn new(
-        chain: Hash,
-        id: MessageId,
-        hlc: Hlc,
-        expires: MeshTimeUs,
-        priority: Priority,
-        body: Vec<u8>,
-    ) -> Self {
+    pub const fn new(chain: Hash, id: MessageId, hlc: Hlc, expires: MeshTimeUs, body: Vec<u8>) -> Self {
         Self {
             version: PROTOCOL_VERSION,
             chain,
             id,
             hlc,
             expires,
-            priority,
             extensions: Extensions::new(),
             body,
             signature: None,

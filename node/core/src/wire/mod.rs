@@ -11,7 +11,7 @@ mod tests;
 
 pub use envelope::{
     Envelope, EnvelopeSignature, Frame, MAX_BODY_BYTES, MAX_ENVELOPE_BYTES, PROTOCOL_VERSION, PROTOCOL_VERSIONS_KNOWN,
-    Priority, WireError, context_digest,
+    WireError, context_digest,
 };
 pub use extensions::{Extensions, ExtensionsError, MAX_EXTENSION_BYTES, MAX_EXTENSIONS};
 pub use hlc::{Hlc, HlcClock, HlcError, MAX_AHEAD_US};

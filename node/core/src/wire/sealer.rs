@@ -1,6 +1,6 @@
 //! The envelopes of one node: made around what it sends, opened and checked when they come.
 
-use super::{Envelope, Frame, Hlc, HlcClock, MessageIdSource, Priority, WireError, context_digest};
+use super::{Envelope, Frame, Hlc, HlcClock, MessageIdSource, WireError, context_digest};
 use crate::time::MeshTimeUs;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, NodeId};
@@ -26,9 +26,9 @@ impl Sealer {
     }
 
     /// An unsigned envelope around `body`, void from `expires` on.
-    pub fn seal(&mut self, now: MeshTimeUs, expires: MeshTimeUs, priority: Priority, body: Vec<u8>) -> Envelope {
+    pub fn seal(&mut self, now: MeshTimeUs, expires: MeshTimeUs, body: Vec<u8>) -> Envelope {
         let id = self.ids.next_id(u64::try_from(now.0 / 1_000).unwrap_or(0));
-        Envelope::new(self.chain, id, self.clock.tick(now), expires, priority, body)
+        Envelope::new(self.chain, id, self.clock.tick(now), expires, body)
     }
 
     /// Reads an envelope. Signature, repetition and body are for the caller to judge.

@@ -8,8 +8,7 @@ use proptest::prelude::*;
 fn envelope() -> Envelope {
     let id = MessageId::from_parts(1_700_000_000_000, NodeId(3), 9);
     let hlc = Hlc { wall: MeshTimeUs(1_700_000_000_000_000), logical: 2 };
-    let mut envelope =
-        Envelope::new(Hash([9; 32]), id, hlc, MeshTimeUs(1_700_000_005_000_000), Priority::High, b"body".to_vec());
+    let mut envelope = Envelope::new(Hash([9; 32]), id, hlc, MeshTimeUs(1_700_000_005_000_000), b"body".to_vec());
     envelope.extensions.set(77, vec![1, 2]).unwrap();
     envelope
 }
@@ -25,7 +24,6 @@ fn golden_bytes() {
         &1_700_000_000_000_000_i64.to_le_bytes(),
         &[2, 0, 0, 0],
         &1_700_000_005_000_000_i64.to_le_bytes(),
-        &[2],
         &[1, 0, 0, 0, 77, 0, 2, 0, 0, 0, 1, 2],
         &[4, 0, 0, 0],
         b"body",
@@ -53,7 +51,7 @@ fn chain_expiry_and_signature_are_checked() {
     assert!(matches!(signed.signer(Domain::Event, &context()), Err(WireError::BadSignature { .. })));
     assert!(matches!(envelope().signer(Domain::Event, &context()), Err(WireError::Unsigned { .. })));
     let mut changed = signed.clone();
-    changed.priority = Priority::Critical;
+    changed.hlc.logical += 1;
     assert!(changed.signer(Domain::Summary, &context()).is_err());
     assert!(matches!(signed.check(Hash([1; 32]), MeshTimeUs(0)), Err(WireError::WrongChain { .. })));
     assert!(matches!(signed.check(signed.chain, signed.expires), Err(WireError::Expired { late_us: 0 })));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mesh30k_core::heartbeat::{SignedHostBatch, VerifiedBatch};
-use mesh30k_core::wire::{Frame, Priority, WireError};
+use mesh30k_core::wire::{Frame, WireError};
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_p2p::{Inbound, Inbox, Reply};
 use mesh30k_runtime::access::{self, Rule};
@@ -134,7 +134,7 @@ impl Dispatcher {
     }
 
     fn reply(&self, reply: Reply, answer: ControlAnswer) {
-        match self.post.seal(&ControlMessage::Answer(answer), Priority::High, UNTIL_ANSWERED_US) {
+        match self.post.seal(&ControlMessage::Answer(answer), UNTIL_ANSWERED_US) {
             Some(bytes) => reply.send(bytes),
             None => reply.refuse("the answer is too large for one message"),
         }
@@ -206,7 +206,7 @@ impl Dispatcher {
             && let Some(target) = coordinator.filter(|target| *target != self.post.me())
         {
             let notice = ControlNotice::Batch { sector, batch: batch.into_signed() };
-            self.post.notify(target, notice, Priority::Normal);
+            self.post.notify(target, notice);
         }
     }
 

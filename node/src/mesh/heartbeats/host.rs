@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_core::heartbeat::{HeartbeatSender, HostBatch};
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
 use mesh30k_runtime::pulse;
@@ -165,7 +164,7 @@ impl Host {
         };
         let batch = batch.sign(self.post.context(), &self.post.key());
         self.post.metrics().beats.inc();
-        self.post.notify(target, ControlNotice::Batch { sector, batch }, Priority::Normal);
+        self.post.notify(target, ControlNotice::Batch { sector, batch });
     }
 
     fn farewell(&mut self) {

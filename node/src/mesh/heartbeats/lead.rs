@@ -7,7 +7,6 @@ use std::time::Duration;
 use mesh30k_core::heartbeat::{AggregatorAction, HeartbeatAggregator, VerifiedBatch};
 use mesh30k_core::lead::Tenure;
 use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::Priority;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_runtime::pulse;
 use mesh30k_runtime::roster::Roster;
@@ -159,7 +158,7 @@ fn act(post: &Postbox, sectors: &SectorHandle, cluster: ClusterId, tenure: Tenur
         AggregatorAction::Cleared { host } => ControlNotice::Cleared { cluster, host },
     };
     post.metrics().beats.inc();
-    post.notify(coordinator.node, notice, Priority::Normal);
+    post.notify(coordinator.node, notice);
 }
 
 #[cfg(test)]

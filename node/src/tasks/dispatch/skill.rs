@@ -92,7 +92,6 @@ impl Dispatcher {
             name: call.name,
             parts: CANDIDATES_MAX,
             max_price_uftns: Some(Bill::price_max_uftns(call.skill, escrow.amount_per_part.0, order.input.len())),
-            max_finish_us: None,
             price_weight_ppm: PRICE_WEIGHT_PPM,
             carbon_weight_ppm: CARBON_WEIGHT_PPM,
             exclude: failed.clone(),

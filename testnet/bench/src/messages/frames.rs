@@ -5,7 +5,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_core::event::{AgentAnswer, AnswerBody, EventId, HostReply};
 use mesh30k_core::time::{LocalTimeUs, MeshTimeUs};
 use mesh30k_core::wire::{
-    Envelope, Frame, Hlc, HlcClock, MAX_BODY_BYTES, MessageIdSource, Priority, Seen, SeenIds, context_digest,
+    Envelope, Frame, Hlc, HlcClock, MAX_BODY_BYTES, MessageIdSource, Seen, SeenIds, context_digest,
 };
 use mesh30k_ledger::codec;
 use mesh30k_ledger::signing::ChainContext;
@@ -45,7 +45,7 @@ impl Desk {
         let id = self.ids.next_id(u64::try_from(now.0 / 1_000).unwrap_or(0));
         let stamp: Hlc = self.hlc.tick(now);
         let body = codec::encode(message);
-        Ok(Envelope::new(self.chain, id, stamp, now.plus_us(TTL_US), Priority::Normal, body).encode()?)
+        Ok(Envelope::new(self.chain, id, stamp, now.plus_us(TTL_US), body).encode()?)
     }
 
     /// The message of a frame: version, form, chain, expiry, body, repetition are checked, in this order.

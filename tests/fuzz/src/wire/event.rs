@@ -9,7 +9,7 @@ mod wire;
 
 use mesh30k_core::event::{DownMessage, EventId, SignedEvent};
 use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::{Envelope, Frame, Hlc, MAX_BODY_BYTES, MessageIdSource, Priority, context_digest};
+use mesh30k_core::wire::{Envelope, Frame, Hlc, MAX_BODY_BYTES, MessageIdSource, context_digest};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 
@@ -68,7 +68,7 @@ fn sound(body: Vec<u8>) -> Envelope {
     let context = &CERTIFIED.world.context;
     let id = MessageIdSource::new(NodeId(1), 0).next_id(1_000);
     let stamp = Hlc { wall: TimeUs(1_000_000), logical: 0 };
-    Envelope::new(context_digest(context), id, stamp, TimeUs(9_000_000), Priority::Normal, body)
+    Envelope::new(context_digest(context), id, stamp, TimeUs(9_000_000), body)
 }
 
 /// Inputs of every kind, for the corpus.
