@@ -1,7 +1,7 @@
 //! The lead's side of heartbeats: the newest batch of each host goes on, a silent host is suspected.
 
 use super::pending::Pending;
-use super::{BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_ENTRY_BATCHES, SignedHostBatch, VerifiedBatch};
+use super::{BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, SignedHostBatch, VerifiedBatch};
 use crate::time::MeshTimeUs;
 use mesh30k_ledger::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,13 +85,7 @@ impl HeartbeatAggregator {
         let early_us = if self.pending.len() > 0 { 0 } else { EARLY_US };
         if self.next_forward() <= now.plus_us(early_us) {
             self.forwarded = Some(now);
-            let mut room = MAX_ENTRY_BATCHES;
-            let batches = self.pending.take_while(|_| {
-                let fits = room > 0;
-                room = room.saturating_sub(1);
-                fits
-            });
-            actions.push(AggregatorAction::Forward(batches));
+            actions.push(AggregatorAction::Forward(self.pending.take(MAX_BATCH_BYTES)));
         }
         actions.extend(std::mem::take(&mut self.cleared).into_iter().map(|host| AggregatorAction::Cleared { host }));
         for (host, heard) in &mut self.hosts {

@@ -6,13 +6,14 @@ use crate::wire::Hlc;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec;
 use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
+use mesh30k_ledger::operation::MAX_AGENTS_PER_HOST;
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Most agents one batch may report.
-pub const MAX_REPORTS: usize = 1_024;
+/// Most agents one batch may report: all that a host may have.
+pub const MAX_REPORTS: usize = MAX_AGENTS_PER_HOST as usize;
 /// Most bytes of an encoded signed batch.
 pub const MAX_BATCH_BYTES: usize = 160 * MAX_REPORTS;
 /// Longest delay a report may name: a week, in microseconds.

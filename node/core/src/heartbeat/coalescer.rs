@@ -3,7 +3,6 @@
 use super::pending::Pending;
 use super::{SignedHostBatch, VerifiedBatch};
 use crate::time::MeshTimeUs;
-use mesh30k_ledger::codec;
 use mesh30k_ledger::types::NodeId;
 
 /// At most four registry entries a second.
@@ -38,13 +37,7 @@ impl Coalescer {
             return None;
         }
         self.next_entry = Some(now.plus_us(ENTRY_GAP_US));
-        let (mut count, mut bytes) = (0_usize, 0_usize);
-        let batches = self.pending.take_while(|batch| {
-            bytes = bytes.saturating_add(codec::encode(batch).len());
-            count = count.saturating_add(1);
-            count == 1 || (count <= MAX_ENTRY_BATCHES && bytes <= MAX_ENTRY_BYTES)
-        });
-        Some(batches)
+        Some(self.pending.take(MAX_ENTRY_BYTES))
     }
 
     /// When [`Self::poll`] has the next entry; nothing while no batch waits.

@@ -1,6 +1,7 @@
 //! Batches on their way: the newest of each host.
 
-use super::{SignedHostBatch, VerifiedBatch};
+use super::{MAX_ENTRY_BATCHES, SignedHostBatch, VerifiedBatch};
+use mesh30k_ledger::codec;
 use mesh30k_ledger::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,11 +47,12 @@ impl Pending {
         true
     }
 
-    /// Takes the batches that waited longest, as long as `fits` says so of the next one.
-    pub(crate) fn take_while(&mut self, mut fits: impl FnMut(&SignedHostBatch) -> bool) -> Vec<SignedHostBatch> {
-        let mut taken = Vec::new();
+    /// Takes the batches that waited longest, as many as fit `bytes_max`; the first always does.
+    pub(crate) fn take(&mut self, bytes_max: usize) -> Vec<SignedHostBatch> {
+        let (mut taken, mut bytes) = (Vec::new(), 0_usize);
         while let Some((ticket, host)) = self.queue.first().copied() {
-            if !self.newest.get(&host).is_some_and(|(_, batch)| fits(batch)) {
+            bytes = bytes.saturating_add(self.newest.get(&host).map_or(0, |(_, batch)| codec::encode(batch).len()));
+            if taken.len() >= MAX_ENTRY_BATCHES || (bytes > bytes_max && !taken.is_empty()) {
                 break;
             }
             self.queue.remove(&(ticket, host));

@@ -38,6 +38,26 @@ fn a_batch_is_bound_to_its_host_key_its_chain_and_every_bit() {
 }
 
 #[test]
+fn the_largest_hosts_are_reported_whole_in_messages_that_can_be_sent() {
+    let name = Some("x".repeat(crate::attached::NAME_BYTES_MAX).parse().unwrap());
+    let hosts: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
+    let mut aggregator = HeartbeatAggregator::new();
+    aggregator.set_hosts(&hosts, T0);
+    for host in hosts {
+        let mut sender = HeartbeatSender::new(host, 0);
+        (1..=3_000).for_each(|agent| sender.observe(AgentReport { name, ..report(agent, 1) }).unwrap());
+        aggregator.push(verified(sender.poll(T0, Hlc { wall: T0, logical: 0 }).unwrap()), T0);
+    }
+    let mut reported = 0;
+    for action in (0..3).flat_map(|turn| aggregator.poll(T0.plus_us(turn * FORWARD_GAP_US))) {
+        let AggregatorAction::Forward(batches) = action else { panic!("{action:?}") };
+        assert!(borsh::object_length(&batches).unwrap() < crate::wire::MAX_BODY_BYTES);
+        reported += batches.iter().map(|signed| signed.batch.reports.len()).sum::<usize>();
+    }
+    assert_eq!(reported, 9_000);
+}
+
+#[test]
 fn impossible_batches_are_refused_before_their_signature() {
     let refuse = |batch: HostBatch| VerifiedBatch::trusted(signed(batch)).unwrap_err();
     assert!(matches!(refuse(full(1, 0)), BatchError::Sequence { .. }));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mesh30k_core::heartbeat::{SignedHostBatch, VerifiedBatch};
 use mesh30k_core::wire::{Frame, WireError};
+use mesh30k_ledger::operation::MAX_AGENTS_PER_BATCH;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_p2p::{Inbound, Inbox, Reply};
 use mesh30k_runtime::access::{self, Rule};
@@ -226,6 +227,11 @@ impl Dispatcher {
     fn verified(&self, signed: SignedHostBatch) -> Option<VerifiedBatch> {
         let host = signed.batch.host;
         let key = self.post.host_key(host)?;
+        // A large batch is for who has paid for its agents; this node may not have seen their last registration yet.
+        if signed.batch.reports.len() > self.post.roster().load().hosted_by(host).count() + MAX_AGENTS_PER_BATCH {
+            self.post.metrics().count_drops("control-oversized", 1);
+            return None;
+        }
         match signed.verify(self.post.context(), &key) {
             Ok(batch) => Some(batch),
             Err(error) => {
