@@ -21,7 +21,8 @@ let lost;
 export function show(news) {
   [state, heard, lost] = [news, performance.now(), undefined];
   say(at('chain'), news.status.chain);
-  say(at('who'), news.status.node === null ? 'not registered yet' : `node ${news.status.node}`);
+  const { node, replay } = news.status;
+  say(at('who'), `${node === null ? 'not registered yet' : `node ${node}`}${replay ? ' · replayed delays' : ''}`);
   tick();
 }
 
@@ -35,12 +36,14 @@ const outage = (what, severity) => ({ what, severity, advice: state ? 'What is s
 
 /** @param {Trouble[]} troubles The worst first. */
 function verdict(troubles) {
-  if (!troubles.length) return state ? 'All is well' : 'Connecting';
+  if (!state) return 'Connecting';
+  const missed = state.status.key_figures.rows.filter((row) => row.met === false).length;
+  if (!troubles.length) return missed ? `Running, ${plural(missed, 'target')} missed` : 'All is well';
   const [{ severity, scope }] = troubles;
   const alike = troubles.filter((trouble) => trouble.severity === severity).length;
   /** @type {Record<Trouble['severity'], string>} */
   const words = {
-    fail: plural(alike, 'trouble'), frozen: scope === 'global' ? 'Frozen' : 'Partly frozen', wait: 'Getting ready', warn: plural(alike, 'warning'),
+    fail: plural(alike, 'failure'), frozen: scope === 'global' ? 'Frozen' : 'Partly frozen', wait: 'Getting ready', warn: plural(alike, 'warning'),
   };
   return words[severity];
 }

@@ -11,8 +11,8 @@ const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000,
 /** The same for a phone. */
 const COARSE = [-10000, -5000, 0, 5000, 10000];
 const COARSE_BELOW_PX = 760;
-const HELD = 'Held: those who were asked got ready early and waited for T';
-const THROWN = 'Thrown: sent so as to land at T, which is less precise than holding until T';
+const HELD = 'They got ready early and held until T';
+const THROWN = 'Not held: each acted when the message landed. That promises no precision, and counts for no target of arrival';
 const BAND_US = 10000;
 const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
@@ -23,7 +23,8 @@ let picked;
 let now = 0;
 
 /** @param {Api['EventReport']} event */
-const isGood = (event) => event.estimated_within_10ms > 0.9 * event.enrolled;
+const severity = (event) => (event.thrown ? 'wait' : event.estimated_within_10ms >= 0.95 * event.enrolled ? 'none' : 'warn');
+const BARS = { wait: 'bar-plain', none: 'bar-in', warn: 'bar-out' };
 const last = () => events.find((one) => one.state === 'complete') ?? events[0];
 const current = () => events.find((one) => one.event === picked) ?? last();
 
@@ -65,12 +66,13 @@ function headline(event) {
   const rest = [
     event.conflict ? `${plural(event.conflict, 'agent')} contradicted` : '',
     event.transit ? `${count(event.transit)} never answered` : '',
-    event.hedged ? `${plural(event.hedged, 'standby', 'standbys')} sent` : '',
+    event.hedged ? `${plural(event.hedged, 'stand-in')} called for slow ones` : '',
   ].filter(Boolean).join(', ');
-  return element('p', { class: 'headline', 'data-severity': isGood(event) ? 'none' : 'warn' },
+  return element('p', { class: 'headline', 'data-severity': severity(event) },
     element('b', {}, percent(event.estimated_within_10ms, event.enrolled)),
     element('span', {}, `${count(event.estimated_within_10ms)} of ${plural(event.enrolled, 'agent')} acted within 10 ms of T, as the mesh estimates it.`,
-      element('small', {}, event.thrown ? THROWN : HELD, rest && ` (${rest})`, '.')));
+      element('small', {}, event.thrown ? THROWN : HELD, rest && ` (${rest})`, '.',
+        event.classes.every((row) => row.class !== 'F') && ' People were not asked.')));
 }
 
 /**
@@ -167,8 +169,8 @@ function strip(shown) {
       const button = element('button', { type: 'button', 'aria-pressed': row === shown ? 'true' : 'false' },
         shape('svg', { viewBox: '0 0 10 24', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
           shape('rect', { class: 'track', width: 10, height: 24 }),
-          shape('rect', { class: isGood(row) ? 'bar-in' : 'bar-out', y: 24 - 24 * share, width: 10, height: 24 * share })),
-        element('span', {}, clock(row.at_us), row.thrown && ' thrown'), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
+          shape('rect', { class: BARS[severity(row)], y: 24 - 24 * share, width: 10, height: 24 * share })),
+        element('span', {}, clock(row.at_us), row.thrown && ' not held'), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
       button.addEventListener('click', () => {
         picked = row === last() ? null : row.event;
         render();

@@ -16,7 +16,7 @@ export const KINDS = {
     title: 'Freeze',
     fields: ['scope', 'reason', 'minutes'],
     isJoint: true,
-    effect: ({ scope, minutes }) => `This pauses ${agents(scope)}: nothing new starts, and what runs is stopped. It ends by itself in ${span(minutes * 60)}.`,
+    effect: ({ scope, minutes }) => `This halts ${agents(scope)}: nothing new starts, and what runs is broken off, not paused. It ends by itself in ${span(minutes * 60)}.`,
     order: ({ scope, reason, minutes }) => ({ freeze: { scope, reason, minutes: number(minutes) } }),
     words: ({ scope, reason, minutes }) => ['freeze', '--scope', scope, ...why(reason), '--minutes', minutes],
   },
@@ -45,10 +45,11 @@ export const KINDS = {
   },
   cascade: {
     title: 'Start an event',
-    fields: ['scope', 'lead'],
+    fields: ['scope', 'lead', 'priority'],
     effect: () => 'All agents but people get ready, hold, and act at one instant, T.',
-    order: ({ scope, lead }) => ({ cascade: { sector: number(sector(scope)), in_ms: number(lead) } }),
-    words: ({ scope, lead }) => ['event', 'cascade', ...flag('--sector', sector(scope)), ...(lead ? ['--in-ms', lead, '--at-best'] : [])],
+    order: ({ scope, lead, priority }) => ({ cascade: { sector: number(sector(scope)), in_ms: number(lead), priority: Number(priority) } }),
+    words: ({ scope, lead, priority }) =>
+      ['event', 'cascade', ...flag('--sector', sector(scope)), ...(lead ? ['--in-ms', lead, '--at-best'] : []), ...flag('--priority', priority > 1 && priority)],
   },
   council: {
     title: 'Ask a council',

@@ -2,17 +2,17 @@
 
 import { arrange, cellAt, clusterAt, index, levelUs, meaning, sectorAt, tally } from './cells.js';
 import { read } from './client.js';
-import { painter } from './paint.js';
-import { at, count, delay, draw, element, percent, plural, say } from './text.js';
+import { isPlain, painter } from './paint.js';
+import { at, count, delay, draw, element, percent, plural, say, some } from './text.js';
 
 export const CLASSES = {
   A: 'edge function', B: 'serverless', C: 'server', D: 'accelerator', E: 'board, sensor', F: 'person',
 };
 const WORDS = {
-  works: 'up', slow: 'up, but too slow for machine work', frozen: 'frozen', apart: 'in quarantine', offline: 'gone', silent: 'never heard of',
+  works: 'up', slow: 'up, but too slow for machine work', frozen: 'frozen', apart: 'in quarantine', offline: 'offline', silent: 'never heard of',
 };
 const LEGEND = [
-  ['works', 'up'], ['slow', 'up, but slow'], ['frozen', 'frozen'], ['apart', 'in quarantine'], ['offline', 'gone'], ['silent', 'not heard of yet'],
+  ['works', 'up'], ['slow', 'up, but slow'], ['frozen', 'frozen'], ['apart', 'in quarantine'], ['offline', 'offline'], ['silent', 'not heard of yet'],
 ];
 /** Up to so many sectors have their name above them. */
 const NAMED_SECTORS = 12;
@@ -89,6 +89,7 @@ function arrangeAgain() {
   paint = painter(canvas, mesh, plan, palette());
   canvas.style.width = `${plan.width / scale}px`;
   canvas.style.height = `${plan.height / scale}px`;
+  at('legend').classList.toggle('plain', isPlain(plan));
   steps(label);
   if (live) redraw();
 }
@@ -96,7 +97,8 @@ function arrangeAgain() {
 function redraw() {
   paint?.(live.cells, (sector) => live.sources[sector] !== 'copy');
   const sums = tally(live.cells);
-  say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} are up${sums.frozen ? `, ${count(sums.frozen)} frozen` : ''}`);
+  const others = ['offline', 'apart', 'frozen'].filter((state) => sums[state]).map((state) => `, ${count(sums[state])} ${WORDS[state]}`);
+  say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} are up${others.join('')}`);
   legend(sums);
   inspect();
 }
@@ -114,7 +116,7 @@ function palette() {
   probe.remove();
   return (state, level) => {
     if (state !== 'works') return flat[state];
-    if (level === null) return ramp[3];
+    if (level === null) return flat.silent;
     // From 2 ms to 2 s; people, who take longer, have the last colour.
     const place = Math.max(0, Math.min(0.9999, (level - 2) / 9)) * (ramp.length - 1);
     const [low, part] = [Math.floor(place), place % 1];
@@ -186,13 +188,24 @@ function inspect() {
   mark(found);
   draw(at('actions'), isChosen && scope, () => (isChosen ? actions(scope) : []));
   if (!found) {
-    const hint = 'Each cell is an agent, each block a cluster. Point at one, or choose it, to see who it is.';
+    const hint = `${lacking()}A cell is an agent; they stand together in clusters and sectors. Choose one to see who it is.`;
     draw(inspector, hint, () => element('p', { class: 'hint' }, hint));
     return;
   }
   const rows = found.kind === 'agent' ? agentRows(found) : groupRows(found);
   draw(inspector, rows, () =>
     element('p', {}, ...rows.map(([name, value]) => element('span', {}, element('small', {}, name), element('b', {}, value)))));
+}
+
+/** Where sectors are too many to be named in the picture, those that lack most agents are named in words. */
+function lacking() {
+  if (mesh.sectors.length <= NAMED_SECTORS) return '';
+  const rows = mesh.sectors.map(({ sector, from, to }) => {
+    const { offline, apart, frozen } = tally(live.cells, from, to);
+    return { sector, lack: offline + apart + frozen };
+  });
+  const worst = rows.filter(({ lack }) => lack).sort((one, other) => other.lack - one.lack);
+  return worst.length ? `Not up: ${some(worst.map(({ sector, lack }) => `${count(lack)} in sector ${sector}`))}. ` : '';
 }
 
 function actions(scope) {

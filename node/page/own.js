@@ -11,7 +11,7 @@ const REACHED = { unknown: '', direct: 'directly', relayed: 'through a relay', o
 export function show({ status, account, earnings }) {
   const [states, total] = [statesOn(status.node), earnings?.total];
   const tiles = [
-    ['Agents up', states ? count(states.works + states.slow) : '–', `of ${count(status.hosted_agents)}`],
+    ['Agents up', states && states.silent < status.hosted_agents ? count(states.works + states.slow) : '–', `of ${count(status.hosted_agents)}`],
     ['Paid work', total ? count(total.parts) : '–', total?.parts === 1 ? 'task' : 'tasks'],
     ['Earned', total ? amount(total.income_uftns) : '–', 'FTNS'],
     ['Carbon', ...(total ? mass(total.carbon_ug) : ['–', ''])],
@@ -26,8 +26,8 @@ export function show({ status, account, earnings }) {
     ['Grant for fees', account?.grant_uftns ? tokens(account.grant_uftns) : null],
     ['Rewards so far', rewards && tokens(rewards.hosting + rewards.validating)],
     ['Energy of the tasks', total?.parts ? energy(total.energy_mj) : null],
-    ['Connected to', plural(status.peers, 'node')],
-    ['Reached', REACHED[status.reachability ?? 'unknown']],
+    ['Connected to', !status.peers && status.leader === status.node ? null : plural(status.peers, 'node')],
+    ['Others reach it', REACHED[status.reachability ?? 'unknown']],
     ['Disk', `${bytes(status.disk.free_bytes)} free`],
     ['Peak memory', bytes(status.peak_rss_kib * 1024)],
   ]);

@@ -24,10 +24,12 @@ function covers(name, x, y, edge) {
   }
 }
 
+const cellSize = ({ pitch }) => pitch - (pitch < 4 ? 0 : Math.max(1, Math.round(pitch * 0.14)));
+/** In cells so small a pattern is only noise: colour has to do, and the legend and the words say the rest. */
+export const isPlain = (plan) => cellSize(plan) < 5;
+
 /** How much of each pixel of a cell each shape covers, 0 to 255. */
-function masks(size) {
-  // Below this a pattern is only noise: colour has to do, and the legend and the words say the rest.
-  const isTiny = size < 5;
+function masks(size, isTiny) {
   return SHAPES.map((name) => {
     const mask = new Uint8Array(size * size);
     for (let at = 0; at < mask.length; at += 1) {
@@ -51,8 +53,8 @@ export function painter(canvas, mesh, plan, palette) {
   const context = canvas.getContext('2d');
   const image = context.createImageData(width, height);
   const pixels = new Uint32Array(image.data.buffer);
-  const size = plan.pitch - (plan.pitch < 4 ? 0 : Math.max(1, Math.round(plan.pitch * 0.14)));
-  const shapes = masks(size);
+  const size = cellSize(plan);
+  const shapes = masks(size, isPlain(plan));
   const corners = mesh.sectors.flatMap((sector, place) => sector.clusters.map((_, inside) => clusterAt(plan, place, inside)));
   const stamps = new Map();
   let before = { cells: '', key: '' };

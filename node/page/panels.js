@@ -27,7 +27,7 @@ export function delays({ classes: rows, sources }) {
           shape('rect', { class: 'spread', x: place(p50), y: 1.5, width: Math.max(1, place(p95) - place(p50)), height: 5 }),
           shape('rect', { class: 'median', x: place(p50), y: 0, width: 1.2, height: 8 })),
         element('em', {}, delay(p50))))),
-    element('p', { class: 'hint' }, shown.length ? `Until a message has reached them and is worked off: the median, and up to where 95 of 100 are.${partly ? ' Of the sectors this node follows.' : ''}` : 'Nothing was measured yet.'),
+    element('p', { class: 'hint' }, shown.length ? `Time to get a message and do its work: the median, and a shade up to the 95th percentile.${partly ? ' Of the sectors this node follows.' : ''}` : 'Nothing was measured yet.'),
   ]);
 }
 

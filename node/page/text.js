@@ -58,6 +58,9 @@ const cents = format({ minimumFractionDigits: 2, maximumFractionDigits: 2 });
 export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
 export const scopeName = (scope) => (scope === 'global' ? 'everything' : scope.replace(':', ' '));
 
+/** The first few, and how many more there are. */
+export const some = (all) => all.slice(0, 3).join(', ') + (all.length > 3 ? ` and ${all.length - 3} more` : '');
+
 export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
 
 /** A share in percent; all and nothing are only said when they are exact. */

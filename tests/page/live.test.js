@@ -68,7 +68,7 @@ test('a vote is cast, and its title stays text', async () => {
   await net.run('gov', 'propose', '<img src=//example.org>', 'hold_margin_ms=40', '--key', 'bob');
   await shows(page, '#votes', /1\. <img src=\/\/example.org>.*No vote yetEnds in [1-9]/);
   await page.getByRole('button', { name: 'Vote on 1' }).click();
-  await page.getByLabel('Key').selectOption('alice');
+  await page.getByLabel('Sign as').selectOption('alice');
   await page.getByLabel('Choice').selectOption('no');
   await shows(page, '#order-said', /hold_margin_ms.*40Key alice votes no/);
   await page.click('#order-go');

@@ -71,8 +71,8 @@ await withMesh([], async (net, dashboard) => {
   // Held, for the network starts again what ends.
   const pids = net.nodes.slice(-2).map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
-  await shows(page, '#legend', /gone 150/);
-  await shows(page, '#health', /trouble|warning/);
+  await shows(page, '#legend', /offline 150/);
+  await shows(page, '#health', /failure|warning/);
   await take('broken', page, 'light', true);
   pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
 });

@@ -9,6 +9,7 @@ use mesh30k_api::mesh::{AgentRow, HistoryAnswer, MeshTree, StatisticsRow};
 use mesh30k_core::registry::Extreme;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId, TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_terminal::millis;
 
 use crate::output::{from_now, json, line, or_dash, table};
 use crate::session::Session;
@@ -196,7 +197,7 @@ fn find(session: &Session, order: &FindOrder) -> Result<()> {
             row.cluster.to_string(),
             row.host.to_string(),
             row.score.to_string(),
-            milliseconds(Some(row.z_us)),
+            millis(row.z_us),
             (row.reliability_ppm / 1_000).to_string(),
             Uftns(row.price_uftns).to_string(),
             row.region.to_string(),
@@ -206,7 +207,7 @@ fn find(session: &Session, order: &FindOrder) -> Result<()> {
             },
         ]
     });
-    let headings = ["agent", "class", "cluster", "node", "score", "Z ms", "reliable ‰", "price", "region", "can"];
+    let headings = ["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "can"];
     table(&headings, &[0, 3, 4, 5, 6, 7], rows.collect());
     Ok(())
 }
@@ -231,8 +232,8 @@ fn statistics(session: &Session, by: By) -> Result<()> {
             row.offline.to_string(),
             row.frozen.to_string(),
             or_dash(row.mean_score),
-            milliseconds(row.z_p50_us),
-            milliseconds(row.z_p95_us),
+            delay(row.z_p50_us),
+            delay(row.z_p95_us),
             who(row.fastest),
             who(row.slowest),
             who(row.healthiest),
@@ -247,8 +248,8 @@ fn statistics(session: &Session, by: By) -> Result<()> {
         "offline",
         "frozen",
         "score",
-        "Z p50 ms",
-        "Z p95 ms",
+        "Z p50",
+        "Z p95",
         "fastest",
         "slowest",
         "healthiest",
@@ -274,25 +275,24 @@ fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, 
         return json(&history);
     }
     line(format!(
-        "impedance in ms: now {}, last hour {}, last day {}, last week {}; now against the day {}",
-        milliseconds(history.now_us),
-        milliseconds(history.hour_us),
-        milliseconds(history.day_us),
-        milliseconds(history.week_us),
+        "impedance: now {}, last hour {}, last day {}, last week {}; now against the day {}",
+        delay(history.now_us),
+        delay(history.hour_us),
+        delay(history.day_us),
+        delay(history.week_us),
         or_dash(history.change_ppm.map(|ppm| format!("{:+} %", ppm / 10_000)))
     ));
     let now_ms = wall_ms();
     let rows = history.periods.iter().map(|period| {
         let ago_min = now_ms.saturating_sub(period.at_ms) / 60_000;
-        vec![ago_min.to_string(), milliseconds(Some(period.mean_us)), milliseconds(Some(period.worst_us))]
+        vec![ago_min.to_string(), millis(period.mean_us), millis(period.worst_us)]
     });
-    table(&["minutes ago", "mean ms", "worst ms"], &[0, 1, 2], rows.collect());
+    table(&["minutes ago", "mean", "worst"], &[0, 1, 2], rows.collect());
     Ok(())
 }
 
-/// Microseconds as milliseconds with one digit after the point.
-fn milliseconds(us: Option<u64>) -> String {
-    us.map_or_else(|| "-".to_owned(), |us| format!("{}.{}", us / 1_000, us % 1_000 / 100))
+fn delay(us: Option<u64>) -> String {
+    or_dash(us.map(millis))
 }
 
 /// What stands still, until when and why.
@@ -362,12 +362,12 @@ fn agents(session: &Session, query: &str) -> Result<()> {
                 row.host.to_string(),
                 if row.frozen { "frozen".to_owned() } else { row.state.clone() },
                 or_dash(row.score),
-                milliseconds(row.one_way_us_p50),
-                milliseconds(row.processing_us_p50),
+                delay(row.one_way_us_p50),
+                delay(row.processing_us_p50),
             ]
         })
         .collect();
-    table(&["agent", "class", "cluster", "node", "state", "score", "one-way ms", "work ms"], &[0, 5, 6, 7], rows);
+    table(&["agent", "class", "cluster", "node", "state", "score", "one-way", "work"], &[0, 5, 6, 7], rows);
     Ok(())
 }
 

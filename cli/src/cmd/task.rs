@@ -15,6 +15,7 @@ use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::operation::{EscrowCancel, Operation};
 use mesh30k_ledger::types::{EscrowId, Hash, Uftns};
 use mesh30k_node::tasks::WORK_BYTES_MAX;
+use mesh30k_terminal::millis;
 
 use crate::carbon_table::carbon_table;
 use crate::exit::UsageError;
@@ -261,13 +262,13 @@ pub(super) fn print(session: &Session, module: &str, result: &TaskResult) -> Res
             part.part.to_string(),
             part.agent.to_string(),
             part.host.to_string(),
-            format!("{}.{:03}", part.wall_us / 1_000, part.wall_us % 1_000),
+            millis(part.wall_us),
             units::energy(part.energy_mj),
             units::carbon(part.carbon_ug),
             Uftns(part.price_uftns).to_string(),
         ]
     });
-    let headings = ["part", "agent", "node", "ms", "energy", "CO2e", "price"];
+    let headings = ["part", "agent", "node", "took", "energy", "CO2e", "price"];
     table(&headings, &[0, 1, 2, 3, 4, 5, 6], rows.collect());
     line(format!(
         "{} of {} payments proven offline; price {}, {} ({}), {} CO2e",

@@ -32,8 +32,8 @@ impl Mark {
     /// Tone, sign and word.
     const fn look(self) -> (Tone, &'static str, &'static str) {
         match self {
-            Self::Active => (Tone::Good, "■", "active"),
-            Self::Slow => (Tone::Warn, "~", "slow"),
+            Self::Active => (Tone::Good, "■", "up"),
+            Self::Slow => (Tone::Warn, "~", "up but slow"),
             Self::Frozen => (Tone::Calm, "*", "frozen"),
             Self::Quarantined => (Tone::Bad, "Q", "in quarantine"),
             Self::Offline => (Tone::Bad, "x", "offline"),
@@ -67,28 +67,43 @@ impl Census {
         self.0.iter().sum()
     }
 
-    pub(crate) const fn active(&self) -> usize {
-        self.0[Mark::Active as usize]
+    pub(crate) const fn up(&self) -> usize {
+        self.0[Mark::Active as usize] + self.0[Mark::Slow as usize]
+    }
+
+    /// `290 of 300 up`.
+    pub(crate) fn share(&self) -> String {
+        if self.0[Mark::Unknown as usize] == self.all() {
+            return "no news yet".to_owned();
+        }
+        format!("{} of {} up", grouped(self.up() as u64), grouped(self.all() as u64))
     }
 
     fn present(&self) -> impl Iterator<Item = (Mark, usize)> {
         Mark::ALL.into_iter().zip(self.0).filter(|(_, agents)| *agents > 0)
     }
 
-    /// `590 of 600 agents active, 10 offline`.
+    /// `590 of 600 agents up, 10 offline`.
     pub(crate) fn sentence(&self) -> String {
-        let others = self.present().filter(|(mark, _)| *mark != Mark::Active);
+        let others = self.present().filter(|(mark, _)| !matches!(mark, Mark::Active | Mark::Slow));
         let others: String =
             others.map(|(mark, agents)| format!(", {} {}", grouped(agents as u64), mark.look().2)).collect();
-        format!("{} of {} agents active{others}", grouped(self.active() as u64), grouped(self.all() as u64))
+        format!("{} of {} agents up{others}", grouped(self.up() as u64), grouped(self.all() as u64))
     }
 
-    /// The counts, each after its sign.
-    pub(crate) fn legend(&self, line: Line) -> Line {
-        self.present().fold(line, |line, (mark, agents)| {
-            mark.draw(line.and(Tone::Plain, "  "), 1)
-                .and(Tone::Plain, format!(" {} {}", grouped(agents as u64), mark.look().2))
-        })
+    /// The counts, each after its sign; those without room go below the first.
+    pub(crate) fn legend(&self, mut line: Line, columns: usize) -> Vec<Line> {
+        let (indent, mut lines) = (Tone::Plain.of(" ".repeat(line.width())), Vec::new());
+        for (mark, agents) in self.present() {
+            let words = format!(" {} {}", grouped(agents as u64), mark.look().2);
+            let entry = |line: Line| mark.draw(line.and(Tone::Plain, "  "), 1).and(Tone::Plain, &words);
+            if entry(line.clone()).width() > columns {
+                lines.push(std::mem::replace(&mut line, indent.clone()));
+            }
+            line = entry(line);
+        }
+        lines.push(line);
+        lines
     }
 
     /// The shares as a bar, in which even one agent of thousands has a sign.

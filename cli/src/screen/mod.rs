@@ -33,8 +33,11 @@ pub(crate) fn headline(status: &Status) -> Line {
     let worst = status.troubles.first().map(|trouble| trouble.severity);
     let alike = status.troubles.iter().filter(|trouble| Some(trouble.severity) == worst).count();
     let verdict = match worst {
-        None => Tone::Good.of("All is well"),
-        Some(Severity::Fail) => Tone::Bad.of(count(alike, "trouble")),
+        None => match status.key_figures.missed().count() {
+            0 => Tone::Good.of("All is well"),
+            missed => Tone::Good.of("Running").and(Tone::Warn, format!(", {} missed", count(missed, "target"))),
+        },
+        Some(Severity::Fail) => Tone::Bad.of(count(alike, "failure")),
         Some(Severity::Frozen) if status.freezes.iter().any(|freeze| freeze.scope == Scope::Global) => {
             Tone::Calm.of("Frozen")
         }

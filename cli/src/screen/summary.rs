@@ -5,6 +5,7 @@ use mesh30k_api::journal::{Change, ChangeKind};
 use mesh30k_api::live::LiveState;
 use mesh30k_api::proposals::ProposalRow;
 use mesh30k_api::status::{DutyRow, DutyState, Reachability};
+use mesh30k_core::health::Mode;
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
@@ -41,11 +42,11 @@ pub(crate) struct Summary<'a> {
 }
 
 impl Summary<'_> {
-    /// This node, then the whole.
+    /// The whole, then this node.
     pub(crate) fn lines(&self, columns: usize) -> Vec<Line> {
         use Topic::{Changes, Duties, Earned, Event, Health, Ledger, Mesh, Node, Note, Targets, Votes};
-        let whole = [Mesh, Health, Event, Targets, Ledger, Votes, Changes, Note];
-        [self.of(&[Node, Earned, Duties], columns), self.of(&whole, columns)].join(&Line::default())
+        let whole = [Mesh, Health, Event, Targets, Ledger, Votes, Changes];
+        [self.of(&whole, columns), self.of(&[Node, Earned, Duties, Note], columns)].join(&Line::default())
     }
 
     /// A topic of which there is nothing to say has no line.
@@ -53,7 +54,11 @@ impl Summary<'_> {
         let mut lines = Vec::new();
         for topic in topics {
             let (mut name, sentences) = self.sentences(*topic);
-            let tone = if matches!(topic, Topic::Note) { Tone::Dim } else { Tone::Plain };
+            let tone = match topic {
+                Topic::Note => Tone::Dim,
+                Topic::Targets if self.state.status.key_figures.missed().next().is_some() => Tone::Warn,
+                _ => Tone::Plain,
+            };
             for sentence in sentences {
                 lines.extend(label(Tone::Dim, std::mem::take(&mut name)).paragraph(tone, &sentence, columns));
             }
@@ -76,18 +81,18 @@ impl Summary<'_> {
         if event.state != "complete" {
             return format!("{when}: {} for {all}", event.state);
         }
-        let how = if event.thrown { " (thrown)" } else { "" };
+        let how = if event.thrown { " (not held)" } else { "" };
         format!(
-            "{when}: {} of {all} acted within 10 ms of T{how}",
+            "{when}: {} of {all} asked acted within 10 ms of T{how}",
             percent(event.estimated_within_10ms, event.enrolled)
         )
     }
 
     pub(crate) fn change(&self, change: &Change) -> String {
         let subject = match change.kind {
-            ChangeKind::Mode => "mode".to_owned(),
+            ChangeKind::Mode => "service is".to_owned(),
             ChangeKind::Breaker => format!("breaker of {}", change.subject),
-            _ => change.subject.clone(),
+            _ => change.subject.replace(':', " "),
         };
         format!("{}: {subject} {} ({})", self.when(change.at), change.state, change.reason)
     }
@@ -196,7 +201,12 @@ impl Summary<'_> {
         let (health, conflicts) = (&self.state.status.health, &self.state.status.conflicts);
         let Some(mode) = health.mode else { return "not judged yet".to_owned() };
         let (breakers, open) = (count(health.breakers.len(), "breaker"), count(conflicts.open as usize, "conflict"));
-        format!("mode {mode}, {} down, {breakers} open, {open} open", count(health.down.len(), "node"))
+        let service = match mode {
+            Mode::Full if self.state.status.freezes.is_empty() => "full service".to_owned(),
+            Mode::Full => "a freeze in force".to_owned(),
+            _ => format!("mode {mode}"),
+        };
+        format!("{service}, {} down, {breakers} open, {open} open", count(health.down.len(), "node"))
     }
 
     fn proposal(&self, row: &ProposalRow) -> String {

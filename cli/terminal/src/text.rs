@@ -1,5 +1,7 @@
 //! Numbers and sentences as people read them.
 
+use mesh30k_ledger::types::SpanMs;
+
 /// A whole number with its thousands set apart: 1,680.
 #[must_use]
 pub fn grouped(number: u64) -> String {
@@ -23,13 +25,14 @@ pub fn percent(part: u64, whole: u64) -> String {
     format!("{}.{} %", thousandths / 10, thousandths % 10)
 }
 
-/// Microseconds as milliseconds: two decimals below 10 ms, one below 100 ms, none above.
+/// Microseconds as milliseconds: two decimals below 10 ms, one below 100 ms, none above; from 10 s on in larger units.
 #[must_use]
 pub fn millis(us: u64) -> String {
     match us {
         0..10_000 => format!("{}.{:02} ms", us / 1_000, us % 1_000 / 10),
         10_000..100_000 => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
-        _ => format!("{} ms", grouped(us / 1_000)),
+        100_000..10_000_000 => format!("{} ms", grouped(us / 1_000)),
+        _ => SpanMs(us / 1_000).to_string(),
     }
 }
 
@@ -79,6 +82,7 @@ mod tests {
         assert_eq!([percent(999, 1_000), percent(9_999, 10_000), percent(5, 5)], ["99.9 %", "99.9 %", "100.0 %"]);
         assert_eq!(percent(0, 0), "-");
         assert_eq!([millis(940), millis(12_345), millis(1_234_567)], ["0.94 ms", "12.3 ms", "1,234 ms"]);
+        assert_eq!(millis(90_000_000), "1 min 30 s");
     }
 
     #[test]

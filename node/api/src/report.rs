@@ -73,12 +73,17 @@ pub struct FigureRow {
 }
 
 impl KeyFigures {
+    /// Those that miss their targets.
+    pub fn missed(&self) -> impl Iterator<Item = &FigureRow> {
+        self.rows.iter().filter(|row| row.met == Some(false))
+    }
+
     /// All of them in a line.
     #[must_use]
     pub fn sentence(&self) -> String {
         let counted = self.rows.iter().filter(|row| row.met.is_some()).count();
-        let missed = self.rows.iter().filter(|row| row.met == Some(false));
-        let missed: Vec<String> = missed.map(|row| format!("{} {}", row.label, row.value_text())).collect();
+        let miss = |row: &FigureRow| format!("{}: {} ({})", row.label, row.value_text(), row.target_text());
+        let missed: Vec<String> = self.missed().map(miss).collect();
         let gap = if self.silent.is_empty() { "" } else { " (without nodes that did not answer)" };
         if counted == 0 {
             return format!("nothing counted yet{gap}");
@@ -88,7 +93,7 @@ impl KeyFigures {
             text += &format!(", {} not counted yet", self.rows.len() - counted);
         }
         if !missed.is_empty() {
-            text += &format!("; missed: {}", missed.join(", "));
+            text += &format!("; missed {}", missed.join(", "));
         }
         text + gap
     }
@@ -156,7 +161,7 @@ mod tests {
         let [quorum, arrival, conflicts] = [990_000, 949_999, 10_001].map(|part| Share { part, whole: 1_000_000 });
         assert_eq!(
             said(&Counts { quorum, arrival, conflicts, ..Counts::default() }),
-            "1 met, 5 not counted yet; missed: arrival in window 94.99 %, conflicts in events 1.01 %"
+            "1 met, 5 not counted yet; missed arrival in window: 94.99 % (≥ 95 %), conflicts in events: 1.01 % (≤ 1 %)"
         );
     }
 }

@@ -40,6 +40,8 @@ pub enum TroubleKind {
     Disk,
     Upgrade,
     Clock,
+    /// Other nodes are down.
+    Down,
     /// It does not reach others, or they not it.
     Unreachable,
     /// Its ledger is halted, stands still or catches up.
@@ -53,11 +55,13 @@ pub enum TroubleKind {
     Duty,
     /// A validator does not vote.
     Validator,
-    /// Hosts, leads or coordinators are missing.
+    /// Leads or coordinators are missing.
     Mesh,
     Mode,
     Breaker,
     Conflict,
+    /// Too few acted at the last T.
+    Arrival,
     /// An office, or the network itself, ends soon.
     Expiring,
 }

@@ -1,7 +1,9 @@
 //! Whether this node can serve, and what else somebody should look at.
 
+use mesh30k_api::events::EventReport;
 use mesh30k_api::troubles::TroubleKind as Kind;
 use mesh30k_arrival::WarmUp;
+use mesh30k_core::figures::Share;
 use mesh30k_core::time::round_us;
 use mesh30k_ledger::features::governance::Office;
 use mesh30k_ledger::query;
@@ -10,7 +12,10 @@ use mesh30k_ledger::types::{AccountId, Uftns};
 use mesh30k_p2p::PeerId;
 
 use super::state::{ApiState, Member};
-use super::troubles::{Complaint, OwnAccount, Symptoms};
+use super::troubles::{Complaint, Outage, OwnAccount, Symptoms};
+
+/// The newest events among which the last held one is looked for.
+const EVENTS_MAX: usize = 4;
 
 impl ApiState {
     /// What keeps this node from serving, one sentence each. Hosts that are gone are no reason: a probe would take all others out of
@@ -35,7 +40,10 @@ impl ApiState {
             Err(_) if self.node().is_some() => {
                 missing.push((Kind::NotReady, "the node's parts are being started".to_owned()))
             }
-            Err(_) => missing.push((Kind::NotReady, "this node is not registered on the ledger yet".to_owned())),
+            Err(_) => missing.push((
+                Kind::NotReady,
+                "this node is not registered on the ledger yet, and sees to that by itself".to_owned(),
+            )),
         }
         missing
     }
@@ -55,7 +63,7 @@ impl ApiState {
         warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
         warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
         let Ok(member) = self.member() else { return warnings };
-        warnings.extend(about(Kind::Mesh, member.mesh.gone()));
+        warnings.extend(about(Kind::Down, member.mesh.gone()));
         if member.arrival.warm_up().was_formed {
             warnings.extend(about(Kind::Mesh, unformed(member)));
         }
@@ -72,8 +80,33 @@ impl ApiState {
             clock_bound_us: clock.map(|clock| round_us(clock.bound_us).unsigned_abs()),
             account: self.account().and_then(|id| self.ledger().read(|state| own_account(state, id)).ok()),
             network_ends: self.network_ends(),
+            outage: self.member().map(|member| self.outage(member)).unwrap_or_default(),
+            last_event: self.member().ok().and_then(last_held_event),
         }
     }
+
+    fn outage(&self, Member { mesh, .. }: &Member) -> Outage {
+        let (roster, sectors, mut down) = (mesh.roster(), mesh.sectors(), mesh.health().view().down.clone());
+        down.extend(
+            sectors.kept().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
+        );
+        // Who is cut off hears nothing of its own heartbeats either.
+        down.remove(&mesh.me());
+        let agents: usize = down.iter().map(|node| roster.hosted_by(*node).count()).sum();
+        let stops_the_ledger = self.ledger().read(|state| query::validator_set(state)).is_ok_and(|validators| {
+            validators.0.iter().filter(|validator| !down.contains(&validator.node)).count() < validators.quorum()
+        });
+        Outage {
+            nodes: down.into_iter().collect(),
+            agents: Share::new(agents as u64, roster.agents.values().count() as u64),
+            stops_the_ledger,
+        }
+    }
+}
+
+fn last_held_event(member: &Member) -> Option<EventReport> {
+    let mut newest = member.arrival.newest_reports(EVENTS_MAX).into_iter();
+    newest.find(|event| !event.at_once && !event.thrown && event.state == "complete")
 }
 
 fn about(kind: Kind, sentences: impl IntoIterator<Item = String>) -> Vec<Complaint> {
@@ -101,11 +134,11 @@ fn unformed(member: &Member) -> Vec<String> {
 
 /// Before most links are measured, an event would be planned on guesses.
 fn unmeasured(warm: &WarmUp) -> Option<String> {
-    let missing = || {
-        format!(
-            "links are being measured: {} of {} led from here, {} of {} in the mesh",
-            warm.led_warm, warm.led, warm.mesh_warm, warm.mesh
-        )
+    let missing = || match warm.led.saturating_sub(warm.led_warm) {
+        0 => format!("links are being measured: {} of {} are done", warm.mesh_warm, warm.mesh),
+        own => {
+            format!("links are being measured: {} of {} are done, {own} wait for this node", warm.mesh_warm, warm.mesh)
+        }
     };
     (!warm.is_formed()).then(missing)
 }

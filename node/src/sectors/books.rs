@@ -24,6 +24,8 @@ struct State {
     books: BTreeMap<SectorId, FigureBook>,
     is_changed: bool,
     shown: KeyFigures,
+    /// Somebody has looked at them since they were gathered.
+    is_watched: bool,
 }
 
 impl FigureBooks {
@@ -53,11 +55,18 @@ impl FigureBooks {
 
     /// The figures of this node's own sectors, as they were last gathered.
     pub(crate) fn shown(&self) -> KeyFigures {
-        self.lock().shown.clone()
+        let mut state = self.lock();
+        state.is_watched = true;
+        state.shown.clone()
     }
 
     pub(super) fn show(&self, figures: KeyFigures) {
-        self.lock().shown = figures;
+        let mut state = self.lock();
+        (state.shown, state.is_watched) = (figures, false);
+    }
+
+    pub(super) fn is_watched(&self) -> bool {
+        self.lock().is_watched
     }
 
     pub(super) fn is_changed(&self) -> bool {

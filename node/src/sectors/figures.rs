@@ -16,8 +16,9 @@ use super::members;
 use super::wire::{ControlAnswer, ControlRequest};
 
 const CENSUS_EVERY: Duration = Duration::from_secs(5);
-/// How often the books are saved and the figures for `status` gathered: what a crash loses, at most.
-const SAVE_EVERY: Duration = Duration::from_secs(30);
+/// With every so many the books are saved: what a crash loses, at most. The figures for `status` are gathered then, and with
+/// each census while somebody watches.
+const CENSUSES_PER_SAVE: u8 = 6;
 const QUESTIONS_AT_ONCE: usize = 16;
 /// How long one voter may take, and all together.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,14 +35,17 @@ impl SectorHandle {
             }
         };
         let publish = async {
-            pulse::sleep(CENSUS_EVERY).await;
-            loop {
-                self.books().retain(|sector| members::voters(&self.roster(), sector).contains(&self.me()));
-                self.save_figures().await;
-                let report = self.report(self.kept().into_iter().collect(), Window::Total).await;
-                report.total.rows.iter().for_each(|row| self.post().metrics().set_target_met(&row.label, row.met));
-                self.books().show(report.total);
-                pulse::sleep(SAVE_EVERY).await;
+            for turn in (0..CENSUSES_PER_SAVE).cycle() {
+                pulse::sleep(CENSUS_EVERY).await;
+                if turn == 0 {
+                    self.books().retain(|sector| members::voters(&self.roster(), sector).contains(&self.me()));
+                    self.save_figures().await;
+                }
+                if turn == 0 || self.books().is_watched() {
+                    let report = self.report(self.kept().into_iter().collect(), Window::Total).await;
+                    report.total.rows.iter().for_each(|row| self.post().metrics().set_target_met(&row.label, row.met));
+                    self.books().show(report.total);
+                }
             }
         };
         futures::future::join(count, publish).await;

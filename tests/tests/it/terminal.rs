@@ -18,7 +18,7 @@ fn the_terminal_says_what_is_wrong_and_why() {
     a_vote(&shell);
     shell.does("freeze --reason drill --minutes 10");
     says(&shell, "why no-work", "Everything is frozen: “drill”");
-    says(&shell, "status", "$ mesh30k thaw --scope global --reason over");
+    says(&shell, "status", "$ mesh30k thaw --scope global --reason WHY");
     assert_eq!(shell.run(&["top"]).code, Some(2), "a file is no terminal");
     match Tmux::start(home.path().join("tmux"), &mesh.node(1).api_url()) {
         Some(tmux) => top(&tmux, &mut mesh),

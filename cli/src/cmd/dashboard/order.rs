@@ -20,7 +20,7 @@ pub(super) enum Order {
     Freeze { scope: Scope, reason: String, minutes: u16 },
     Thaw { scope: Scope, reason: String },
     Countersign { file: String },
-    Cascade { sector: Option<SectorId>, in_ms: Option<u32> },
+    Cascade { sector: Option<SectorId>, in_ms: Option<u32>, priority: u8 },
     Council(CouncilRequest),
 }
 

@@ -45,7 +45,7 @@ impl Signer {
             }
             Order::Thaw { scope, reason } => self.sign(unsigned(Operation::Thaw(Thaw { scope, reason }))?, step),
             Order::Countersign { file } => self.sign(serde_json::from_str(&file).context(NO_ORDER)?, step),
-            Order::Cascade { sector, in_ms } => self.cascade(sector, in_ms, step),
+            Order::Cascade { sector, in_ms, priority } => self.cascade(sector, in_ms, priority, step),
             Order::Council(request) if step == Step::Preview => {
                 let plan = councils::plan(self.wallet.client(), &request)?;
                 let (members, lead) = (plan.agents.len(), seconds(plan.lead_us));
@@ -98,9 +98,9 @@ impl Signer {
         }
     }
 
-    fn cascade(&self, sector: Option<SectorId>, in_ms: Option<u32>, step: Step) -> Result<Outcome> {
+    fn cascade(&self, sector: Option<SectorId>, in_ms: Option<u32>, priority: u8, step: Step) -> Result<Outcome> {
         let when = in_ms.map_or(When::Best, |ms| When::In { us: i64::from(ms) * 1_000, if_near: IfNear::Best });
-        let order = EventOrder { sector, when, ..EventOrder::cascade(Strategy::Hold) };
+        let order = EventOrder { sector, when, priority, ..EventOrder::cascade(Strategy::Hold) };
         if step == Step::Execute {
             return Ok(format!("Event {} is on its way.", events::start(&self.wallet, &order)?.id).into());
         }

@@ -85,7 +85,9 @@ impl Narrator {
         };
         let (seconds, tenths) = (took_ms / 1_000, took_ms % 1_000 / 100);
         self.screen.text(&format!("\nJoined in {seconds}.{tenths} s. In another terminal, try:"));
-        for command in [format!("mesh tree{api}"), format!("ledger balance {key}{api}"), format!("doctor{dir}")] {
+        for command in
+            [format!("status{api}"), format!("top{api}"), format!("ledger balance {key}{api}"), format!("doctor{dir}")]
+        {
             self.screen.text(&format!("  mesh30k {command}"));
         }
         self.screen.text("Ctrl-C stops the node.");

@@ -6,6 +6,7 @@ use clap::Args;
 use mesh30k_api::client::tasks::{self, TaskOrder};
 use mesh30k_api::tasks::DispatchAnswer;
 use mesh30k_ledger::types::{AgentId, EscrowId};
+use mesh30k_terminal::millis;
 
 use super::{TaskArgs, What, print, read_order, tell};
 use crate::exit::UsageError;
@@ -95,12 +96,12 @@ fn print_unpaid(session: &Session, escrow: EscrowId, done: &[(u32, DispatchAnswe
             part.to_string(),
             answer.agent.to_string(),
             answer.host.to_string(),
-            format!("{}.{:03}", answer.wall_us / 1_000, answer.wall_us % 1_000),
+            millis(answer.wall_us),
             units::energy(answer.energy_mj),
             units::carbon(answer.carbon_ug),
         ]
     });
-    table(&["part", "agent", "node", "ms", "energy", "CO2e"], &[0, 1, 2, 3, 4, 5], cells.collect());
+    table(&["part", "agent", "node", "took", "energy", "CO2e"], &[0, 1, 2, 3, 4, 5], cells.collect());
     line(format!("{} parts done and not paid; a host asks for its pay with:", done.len()));
     line(format!("  mesh30k market claim part {escrow} PART --key DATA/keys/account.key"));
     Ok(())

@@ -7,14 +7,14 @@ use crate::screen::label;
 
 /// Between the columns, microseconds after T; each is an edge of the node's own counts.
 const EDGES_US: [i64; 6] = [-10_000, -2_000, 2_000, 10_000, 50_000, 250_000];
-/// The last holds those who never acted.
+/// Named by their outer edges. The last holds those who never acted.
 const BINS: [(&str, Tone); EDGES_US.len() + 2] = [
-    ("earlier", Tone::Warn),
-    ("-10..-2", Tone::Good),
-    ("T ±2 ms", Tone::Good),
-    ("+2..10", Tone::Good),
-    ("+10..50", Tone::Warn),
-    ("+50..250", Tone::Warn),
+    ("early", Tone::Warn),
+    ("-10 ms", Tone::Good),
+    ("T ±2", Tone::Good),
+    ("+10 ms", Tone::Good),
+    ("+50", Tone::Warn),
+    ("+250", Tone::Warn),
     ("later", Tone::Warn),
     ("never", Tone::Bad),
 ];

@@ -48,35 +48,42 @@ impl Map {
         self.census
     }
 
-    fn heading(&self) -> Line {
-        self.census.legend(label(Tone::Dim, "mesh").and(Tone::Plain, format!("{}:", count(self.census.all(), "agent"))))
+    fn heading(&self, columns: usize) -> Vec<Line> {
+        self.census.legend(
+            label(Tone::Dim, "mesh").and(Tone::Plain, format!("{}:", count(self.census.all(), "agent"))),
+            columns,
+        )
     }
 
     /// A heading, and a bar a sector. Of more than `rows`, the whole and those that lack most.
     pub(super) fn sectors(&self, columns: usize, rows: usize) -> Vec<Line> {
+        let censuses = self.sectors.iter().map(|sector| &sector.census).chain([&self.census]);
+        let share_columns = censuses.map(|census| census.share().len()).max().unwrap_or(0);
         let bar = |name: String, census: &Census| {
             let head = label(Tone::Dim, "").and(Tone::Plain, format!("{name:<12}"));
-            let share = format!(" {:>3} % active", (100 * census.active()).checked_div(census.all()).unwrap_or(0));
+            let share = format!(" {:>share_columns$}", census.share());
             let room = columns.saturating_sub(head.width() + share.len());
             census.bar(head, room).and(Tone::Plain, share)
         };
-        let mut lines = vec![self.heading()];
+        let mut lines = self.heading(columns);
         let mut shown: Vec<&Sector> = self.sectors.iter().collect();
         if shown.len() > rows {
             lines.push(bar(count(shown.len(), "sector"), &self.census));
-            shown.retain(|sector| sector.census.active() < sector.census.all());
-            shown.sort_by_key(|sector| Reverse(sector.census.all() - sector.census.active()));
+            shown.retain(|sector| sector.census.up() < sector.census.all());
+            shown.sort_by_key(|sector| Reverse(sector.census.all() - sector.census.up()));
             shown.truncate(rows.saturating_sub(2));
-            lines.extend(shown.first().map(|_| label(Tone::Dim, "").and(Tone::Dim, "the worst; press 3 for all")));
+            lines.extend(
+                shown.first().map(|_| label(Tone::Dim, "").and(Tone::Dim, "those that lack most (3 shows all):")),
+            );
         }
         lines.extend(shown.iter().map(|sector| bar(format!("sector {}", sector.id), &sector.census)));
         lines
     }
 
     /// A line a cluster, a sign an agent.
-    pub(super) fn clusters(&self) -> Vec<Line> {
+    pub(super) fn clusters(&self, columns: usize) -> Vec<Line> {
         let who = |node: Option<NodeId>| node.map_or_else(|| "not known".to_owned(), |node| format!("node {node}"));
-        let mut lines = vec![self.heading()];
+        let mut lines = self.heading(columns);
         for Sector { id, coordinator, census, clusters } in &self.sectors {
             let about = format!("  coordinator {}, {}", who(*coordinator), census.sentence());
             lines.extend([Line::default(), Tone::Strong.of(format!("sector {id}")).and(Tone::Plain, about)]);

@@ -1,5 +1,7 @@
 use mesh30k_api::live::LiveMesh;
 use mesh30k_api::mesh::{ClusterLayout, SectorLayout};
+use mesh30k_api::report::FigureRow;
+use mesh30k_core::figures::{Counts, KeyFigure, Share};
 use mesh30k_ledger::types::{AgentId, ClusterId, SectorId};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, from_value, json};
@@ -57,7 +59,7 @@ fn one_dead_agent_of_30_000_is_on_the_first_screen_and_can_be_scrolled_to() {
     let app = &mut App::default();
     let shown = after(app, [state(&json!([])), map(100), event()], 0);
     let histogram = "███████            7                       3\n";
-    for wanted in ["30,000 agents:  ■ 29,999 active  x 1 offline", "sector 99 ", "90.0 % of 100 agents", histogram] {
+    for wanted in ["30,000 agents:  ■ 29,999 up  x 1 offline", "sector 99 ", "90.0 % of 100 agents", histogram] {
         assert!(shown.contains(wanted) && !shown.contains('↓'), "no `{wanted}`, or too long:\n{shown}");
     }
     assert!(after(app, [key(KeyCode::Char('3')), key(KeyCode::End)], 0).contains("■x\n"));
@@ -100,4 +102,12 @@ fn a_node_that_is_silent_or_gone_is_never_called_well() {
     assert!(app.screen(80, 24, 7_000).iter().flat_map(Line::pieces).all(|(tone, _)| *tone != Tone::Good));
     let back = after(app, [state(&json!([]))], 8_000);
     assert!(back.starts_with("All is well") && !back.contains('■'), "the cells are of its former life:\n{back}");
+}
+
+#[test]
+fn a_mesh_that_misses_a_target_is_not_called_well() {
+    let Input::State(mut state) = state(&json!([])) else { panic!("a state") };
+    let counts = Counts { arrival: Share { part: 11, whole: 100 }, ..Counts::default() };
+    state.status.key_figures.rows.push(FigureRow::new(KeyFigure::Arrival, &counts));
+    assert!(after(&mut App::default(), [Input::State(state)], 0).starts_with("Running, 1 target missed"));
 }

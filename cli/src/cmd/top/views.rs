@@ -29,8 +29,8 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
         troubles.iter().take(TROUBLES_SHOWN).flat_map(|one| screen::complaint(one, *columns)).collect();
     if !troubles.is_empty() {
         let more = troubles.len().saturating_sub(TROUBLES_SHOWN);
-        let more = if more > 0 { format!("{more} more, and ") } else { String::new() };
-        wrong.push(label(Tone::Dim, "").and(Tone::Dim, format!("Press 2 for {more}what to do.")));
+        let more = if more > 0 { format!("And {more} more. ") } else { String::new() };
+        wrong.push(label(Tone::Dim, "").and(Tone::Dim, format!("{more}Key 2 shows what to do.")));
     }
     let mut facts = summary.of(&[Topic::Health, Topic::Targets, Topic::Ledger, Topic::Earned, Topic::Votes], *columns);
     if !summary.state.status.replay.is_empty() {
@@ -49,7 +49,8 @@ fn status(Canvas { summary, columns, .. }: &Canvas<'_>) -> Vec<Line> {
 }
 
 fn agents(Canvas { summary, map, columns, .. }: &Canvas<'_>) -> Vec<Line> {
-    [Vec::new(), map.map_or_else(|| summary.of(&[Topic::Mesh], *columns), Map::clusters)].join(&Line::default())
+    [Vec::new(), map.map_or_else(|| summary.of(&[Topic::Mesh], *columns), |map| map.clusters(*columns))]
+        .join(&Line::default())
 }
 
 fn events(canvas: &Canvas<'_>) -> Vec<Line> {
@@ -74,6 +75,7 @@ fn changes(Canvas { summary, columns, .. }: &Canvas<'_>) -> Vec<Line> {
 fn last_event(Canvas { summary, columns, .. }: &Canvas<'_>, height: usize) -> Vec<Line> {
     match summary.last_event() {
         Some(event) => [summary.of(&[Topic::Event], *columns), histogram(event, *columns, height)].concat(),
+        None if !summary.state.status.not_ready.is_empty() => Vec::new(),
         None => label(Tone::Dim, "event").paragraph(
             Tone::Plain,
             "none from this node yet; try `mesh30k event cascade`",

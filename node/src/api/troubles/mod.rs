@@ -3,15 +3,18 @@
 #[cfg(test)]
 mod tests;
 
+use mesh30k_api::events::EventReport;
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::health::{BreakerRow, HealthReport};
+use mesh30k_api::report::FigureRow;
 use mesh30k_api::status::{DutyRow, DutyState, Reachability, Status};
 use mesh30k_api::troubles::Severity::{Fail, Frozen, Wait, Warn};
 use mesh30k_api::troubles::{Trouble, TroubleKind as Kind};
 use mesh30k_core::conflict::ConflictCounts;
+use mesh30k_core::figures::{Counts, KeyFigure, Share};
 use mesh30k_core::health::Mode;
 use mesh30k_ledger::features::governance::Office;
-use mesh30k_ledger::types::{AccountId, Scope, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, NodeId, Scope, SpanMs, TimeMs, Uftns};
 use mesh30k_runtime::disk::DiskState;
 
 /// Troubles of one kind that are told one by one; the rest is counted.
@@ -24,6 +27,8 @@ const CLOCK_OFFSET_US: u64 = 2_000_000;
 const LOW_FUNDS: Uftns = Uftns(1_000);
 /// What ends sooner is named: time enough for a vote.
 const NOTICE_MS: u64 = 14 * 24 * 3_600_000;
+/// An event that missed its target is named for so long, unless a better one follows.
+const EVENT_NOTICE_MS: u64 = 600_000;
 const DOCTOR: &str = "mesh30k doctor";
 
 /// What a part of the node says is wrong, in a sentence.
@@ -39,6 +44,19 @@ pub(super) struct Symptoms {
     pub(super) clock_bound_us: Option<u64>,
     pub(super) account: Option<OwnAccount>,
     pub(super) network_ends: Option<TimeMs>,
+    pub(super) outage: Outage,
+    /// The last one started here that was held until T, and is counted.
+    pub(super) last_event: Option<EventReport>,
+}
+
+/// Who is down, by the word of witnesses or by missing heartbeats.
+#[derive(Default)]
+pub(super) struct Outage {
+    pub(super) nodes: Vec<NodeId>,
+    /// Theirs, of all in the mesh.
+    pub(super) agents: Share,
+    /// Too few validators are left.
+    pub(super) stops_the_ledger: bool,
 }
 
 /// The node's account.
@@ -59,7 +77,10 @@ pub(super) fn troubles(status: &Status, symptoms: &Symptoms) -> Vec<Trouble> {
     all.extend(status.registration_failure.as_deref().map(|failure| {
         Trouble::new(Kind::NotReady, Wait, &format!("{failure}; leave the node running, it tries again"))
     }));
-    all.extend(symptoms.warnings.iter().map(|complaint| complained(complaint, false)));
+    // Who is down is told once, not sector by sector.
+    all.extend(outage(&symptoms.outage));
+    all.extend(symptoms.warnings.iter().filter(|(kind, _)| *kind != Kind::Down).map(|told| complained(told, false)));
+    all.extend(symptoms.last_event.as_ref().and_then(|event| arrival(event, now)));
     all.extend(status.freezes.iter().map(|freeze| frozen(freeze, now)));
     all.extend(health(&status.health));
     all.extend(conflicts(&status.conflicts));
@@ -105,14 +126,42 @@ fn connection(status: &Status) -> Option<Trouble> {
     (status.reachability == Reachability::Outbound).then(|| Trouble::new(Kind::Unreachable, Warn, told))
 }
 
+fn outage(Outage { nodes, agents, stops_the_ledger }: &Outage) -> Option<Trouble> {
+    let mut named: Vec<String> = nodes.iter().take(OF_A_KIND_MAX).map(NodeId::to_string).collect();
+    named.extend((nodes.len() > named.len()).then(|| format!("{} more", nodes.len() - OF_A_KIND_MAX)));
+    let (who, them) = match named.split_last()? {
+        (only, []) => (format!("node {only} is"), "it"),
+        (last, others) => (format!("nodes {} and {last} are", others.join(", ")), "them"),
+    };
+    let told = format!(
+        "{who} down, and with {them} {} of {} agents; whoever runs {them} should start {them} again, or try `{DOCTOR}` there",
+        agents.part, agents.whole
+    );
+    Some(Trouble::new(Kind::Down, if *stops_the_ledger { Fail } else { Warn }, &told))
+}
+
+fn arrival(event: &EventReport, now: TimeMs) -> Option<Trouble> {
+    let arrival = Share::new(event.estimated_within_10ms, event.enrolled);
+    let row = FigureRow::new(KeyFigure::Arrival, &Counts { arrival, ..Counts::default() });
+    let target = TimeMs(u64::try_from(event.at_us / 1_000).ok()?);
+    (row.met == Some(false) && now.since_ms(target) < EVENT_NOTICE_MS).then(|| {
+        let told = format!(
+            "at the last T only {} of {} agents acted in time (target {})",
+            arrival.part,
+            arrival.whole,
+            row.target_text()
+        );
+        Trouble::new(Kind::Arrival, Warn, &told).with_command(format!("mesh30k why late {}", event.event))
+    })
+}
+
 fn frozen(FreezeRow { scope, reason, until, recorded }: &FreezeRow, now: TimeMs) -> Trouble {
     let (name, left) = (scope_name(*scope), SpanMs(until.since_ms(now)));
     let unrecorded = if *recorded { "" } else { ". The ledger has not recorded it yet" };
-    let told = format!(
-        "{name} is frozen: “{reason}”. It ends by itself in {left}{unrecorded}; operators can end it before {until}"
-    );
+    let told =
+        format!("{name} is frozen: “{reason}”. It ends by itself in {left}{unrecorded}; operators can end it sooner");
     let trouble = Trouble { scope: Some(*scope), ..Trouble::new(Kind::Frozen, Frozen, &told) };
-    trouble.with_command(format!("mesh30k thaw --scope {scope} --reason over"))
+    trouble.with_command(format!("mesh30k thaw --scope {scope} --reason WHY"))
 }
 
 fn scope_name(scope: Scope) -> String {
@@ -122,22 +171,16 @@ fn scope_name(scope: Scope) -> String {
 fn health(report: &HealthReport) -> Vec<Trouble> {
     let mode = report.mode.filter(|mode| *mode != Mode::Full).map(|mode| {
         let severity = if matches!(mode, Mode::DegradedSevere | Mode::Emergency) { Fail } else { Warn };
-        let (active, counted, restriction) = (report.active, report.counted, mode.restriction());
-        let told = format!("the mesh is in mode {mode}, with {active} of {counted} agents at work: {restriction}; it ends by itself some time after they are back");
-        Trouble::new(Kind::Mode, severity, &told).with_command("mesh30k heal global --dry-run")
+        let restriction = mode.restriction();
+        let told = format!("for lack of agents the mesh is in mode {mode}: {restriction}; that ends by itself some time after they are back");
+        Trouble::new(Kind::Mode, severity, &told)
     });
-    let down = (!report.down.is_empty()).then(|| {
-        let named: Vec<String> = report.down.iter().take(OF_A_KIND_MAX).map(|node| format!("node {node}")).collect();
-        let more = if report.down.len() > named.len() { " and more" } else { "" };
-        let told = format!("down, as others confirm: {}{more}", named.join(", "));
-        Trouble::new(Kind::Mesh, Warn, &told).with_command("mesh30k mesh nodes")
-    });
-    mode.into_iter().chain(down).chain(report.breakers.iter().map(breaker)).collect()
+    mode.into_iter().chain(report.breakers.iter().map(breaker)).collect()
 }
 
 fn breaker(BreakerRow { scope, reason, is_by_hand, .. }: &BreakerRow) -> Trouble {
     let (advice, command) = if *is_by_hand {
-        ("an operator opened it, and can close it", format!("mesh30k breaker close {scope} --reason over"))
+        ("an operator opened it, and can close it", format!("mesh30k breaker close {scope} --reason WHY"))
     } else {
         ("it closes by itself when probes are answered", "mesh30k breaker list".to_owned())
     };

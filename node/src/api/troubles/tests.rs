@@ -85,3 +85,29 @@ fn the_worst_is_first_a_flood_is_counted_and_strangers_give_no_advice() {
     is_only(&found[9..10], Frozen, "92 more");
     is_only(&found[10..], Wait, "Starts.");
 }
+
+#[test]
+fn an_outage_is_told_once_and_before_what_follows_from_it() {
+    let found = found(|_, seen, _| {
+        seen.not_ready.push((Kind::Behind, "no block".into()));
+        seen.warnings.push((Kind::Down, "sector 0: 75 agents are gone".into()));
+        let (nodes, agents) = (vec![NodeId(3), NodeId(4)], Share { part: 150, whole: 600 });
+        seen.outage = Outage { nodes, agents, stops_the_ledger: true };
+    });
+    is_only(&found[..1], Fail, "Nodes 3 and 4 are down, and with them 150 of 600 agents.");
+    is_only(&found[1..], Fail, "No block");
+}
+
+#[test]
+fn an_event_that_missed_its_target_is_a_trouble_for_a_while() {
+    let after = |in_time: u64, age_ms: u64| {
+        let event = json!({
+            "event": "0".repeat(32), "state": "complete", "at_us": (NOW.0 - age_ms) * 1_000, "enrolled": 100, "ready": 100, "transit": 0,
+            "conflict": 0, "estimated_within_5ms": 0, "estimated_within_10ms": in_time, "estimated_within_50ms": 100, "quorum": "",
+            "corrected": false,
+        });
+        found(|_, seen, _| seen.last_event = serde_json::from_value(event).unwrap())
+    };
+    is_only(&after(94, 0), Warn, "only 94 of 100 agents");
+    assert_eq!([after(95, 0), after(94, EVENT_NOTICE_MS)].concat(), []);
+}

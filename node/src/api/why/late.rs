@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::events::EventReport;
-use mesh30k_api::troubles::TroubleKind;
+use mesh30k_api::troubles::TroubleKind::{Breaker, Clock, Down, Frozen, Mesh};
 use mesh30k_api::why::Explanation;
 use mesh30k_core::event::EventId;
 use mesh30k_ledger::types::TimeMs;
@@ -45,8 +45,8 @@ pub(super) async fn answer(
     let mut why = Explanation { source: format!("event {} at {target}", report.event), ..Explanation::default() };
     explain(&mut why, &report);
     for trouble in look(&state).troubles {
-        if matches!(trouble.kind, TroubleKind::Mesh | TroubleKind::Frozen | TroubleKind::Breaker | TroubleKind::Clock) {
-            why.fact(format!("As of now: {}", trouble.what), None);
+        if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
+            why.fact(trouble.what, None);
         }
     }
     Ok(Json(why))

@@ -54,8 +54,8 @@ fn keeps_from_serving(trouble: &Trouble) -> bool {
 
 /// Whether nothing becomes final here, so that what the node knows may be old.
 fn stops_the_ledger(trouble: &Trouble) -> bool {
-    use TroubleKind::{Behind, Disk, Unreachable, Upgrade};
-    trouble.severity != Severity::Warn && matches!(trouble.kind, Behind | Disk | Unreachable | Upgrade)
+    use TroubleKind::{Behind, Disk, Down, Unreachable, Upgrade};
+    trouble.severity != Severity::Warn && matches!(trouble.kind, Behind | Disk | Down | Unreachable | Upgrade)
 }
 
 /// `1 agent`, `2 agents`.
