@@ -189,11 +189,9 @@ impl DelayModel {
         self.correction = next.clamp(CORRECTION_LOW, CORRECTION_HIGH);
     }
 
-    /// A wave without any answer: a miss, but only the first [`MAX_DOWN_STREAK`] in a row teach anything.
-    pub fn learn_silence(&mut self, p: f64) {
-        if self.silent < MAX_DOWN_STREAK {
-            self.learn(true, p);
-        }
+    /// A wave without any answer. It says nothing of how long the work takes: as a miss it would take a hundred good waves to
+    /// unlearn, and a host that comes and goes would push everybody's T to its bound.
+    pub fn record_silence(&mut self) {
         self.silent = self.silent.saturating_add(1);
     }
 

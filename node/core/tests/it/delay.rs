@@ -64,17 +64,15 @@ fn calibrated_on_the_seattle_series() {
 }
 
 #[test]
-fn three_silent_waves_are_down_and_teach_no_more() {
+fn three_silent_waves_are_down_and_who_returns_is_no_slower_for_it() {
     let mut model = DelayModel::new();
     for _ in 0..3 {
-        model.learn_silence(0.99);
+        assert!(!model.is_down());
+        model.record_silence();
     }
-    let correction = model.correction();
     assert!(model.is_down());
-    model.learn_silence(0.99);
-    assert!((model.correction() - correction).abs() < f64::EPSILON);
     model.record_delay(MeshTimeUs(0), LocalTimeUs(5), None);
-    assert!(!model.is_down());
+    assert!(!model.is_down() && model.correction().abs() < f64::EPSILON);
 }
 
 #[test]

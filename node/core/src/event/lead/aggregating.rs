@@ -121,8 +121,7 @@ impl LeadMachine {
         }
     }
 
-    /// Whoever was sent a prepare and never said a word missed: all that is known of its delay is that it was longer. A run that was called off
-    /// teaches nothing.
+    /// Whoever was sent a prepare and never said a word was away, whoever gave up was late. A run that was called off teaches nothing.
     fn learn_from_silence(&mut self, run: &EventRun) {
         if run.cancelled {
             return;
@@ -131,7 +130,7 @@ impl LeadMachine {
         for (agent, dispatch) in &run.agents {
             let Some(member) = self.members.get_mut(agent) else { continue };
             if dispatch.went_unanswered() {
-                member.delay.learn_silence(p);
+                member.delay.record_silence();
             } else if dispatch.primary.ended && dispatch.primary.armed.is_none() && dispatch.conflict.is_none() {
                 // It was there, but had to give up before it was ARMED.
                 member.delay.learn(true, p);
