@@ -2,7 +2,7 @@
 """Makes the book's pictures of `status`, `top` and `why`: runs them in tmux against a local mesh, and writes what is on the screen.
 
     .tools/terminal-pictures.py target/debug/mesh30k            # starts a small mesh, freezes it, breaks it
-    .tools/terminal-pictures.py target/debug/mesh30k large      # `top` alone, of the mesh that runs already, as top-large.svg
+    .tools/terminal-pictures.py target/debug/mesh30k large      # of the mesh that runs already, as top-large.svg and status-large.svg
 
 A picture is light or dark as its reader's browser is.
 """
@@ -132,7 +132,7 @@ def scenes(home, mesh):
 
 def main():
     if len(sys.argv) > 2:
-        return picture(f"top-{sys.argv[2]}", "top")
+        return scene(sys.argv[2])
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home, open(f"{home}/log", "w") as log:
         os.environ["XDG_DATA_HOME"] = home
         mesh = subprocess.Popen([PROGRAM, "testnet", "up"], stdout=log)

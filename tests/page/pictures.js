@@ -1,4 +1,5 @@
 // node tests/page/pictures.js PROGRAM: starts local meshes, hurts one, and takes docs/figures/page-*.png.
+// With the address of a node after it: page-30000.png alone, of that mesh.
 // Needs .tools/browser.sh, pngquant and the font Inter.
 
 import assert from 'node:assert/strict';
@@ -6,10 +7,9 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { ROOT, eventually, launch, newWindow, shows } from './browser.js';
-import { openCrowd } from './crowd.js';
 import { network } from './network.js';
 
-const [program] = process.argv.slice(2);
+const [program, large] = process.argv.slice(2);
 const browser = await launch();
 const screen = await newWindow(browser, { viewport: { width: 1440, height: 1180 } });
 
@@ -38,7 +38,7 @@ async function withMesh(size, scene) {
   }
 }
 
-await withMesh([], async (net, dashboard) => {
+async function usual(net, dashboard) {
   await eventually(() => fetch(net.api));
   const page = await screen.open(net.api);
   await shows(page, '#mesh-sum', /^[1-9]/);
@@ -72,16 +72,23 @@ await withMesh([], async (net, dashboard) => {
   const pids = net.nodes.slice(-2).map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
   await shows(page, '#legend', /offline 150/);
-  await shows(page, '#health', /failure|warning/);
+  await shows(page, '#troubles', /150 of 600 agents/);
   await take('broken', page, 'light', true);
   pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
-});
+}
 
-await withMesh(['--nodes', '1', '--agents', '5'], async (net, dashboard) => {
+async function small(_, dashboard) {
   const page = await screen.open(await dashboard());
   await shows(page, '#node-tiles', /5 of 5/);
   await take('small', page, 'light');
-  const crowd = await openCrowd(screen, net.api);
-  await take('30000', crowd, 'dark', false, crowd.locator('#mesh'));
-});
+}
+
+if (large) {
+  const page = await screen.open(large);
+  await shows(page, '#mesh-sum', /of 30.000 agents/);
+  await take('30000', page, 'dark');
+} else {
+  await withMesh([], usual);
+  await withMesh(['--nodes', '1', '--agents', '5'], small);
+}
 await browser.close();
