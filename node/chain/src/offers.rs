@@ -14,6 +14,8 @@ pub const ASKED_MAX: usize = 32;
 pub const TRIES_MAX: usize = 3;
 /// Pause before it is asked again, ms.
 pub const RETRY_MS: u64 = 500;
+/// How long that is waited for, ms: who has left, or was asked only while too few validators were connected, is never asked again.
+const RETRY_WITHIN_MS: u64 = 5_000;
 /// How long others may take after the first answer before one is taken, ms.
 pub const GATHER_MS: u64 = 1_000;
 
@@ -164,10 +166,10 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Whether a peer that was asked may still offer something.
     #[must_use]
-    pub fn may_hear_more(&self) -> bool {
+    pub fn may_hear_more(&self, now: TimeMs) -> bool {
         self.asked.values().any(|one| match one.answer {
             Answer::Waiting => true,
-            Answer::Failed { .. } => one.tries < TRIES_MAX,
+            Answer::Failed { at } => one.tries < TRIES_MAX && now.since_ms(at) < RETRY_WITHIN_MS,
             Answer::Near | Answer::Offer { .. } | Answer::Excluded => false,
         })
     }
@@ -183,7 +185,7 @@ impl<P: Copy + Ord> Offers<P> {
             return if is_small || is_full || is_gathered { NextStep::Take(content) } else { NextStep::Wait };
         }
         let is_near = self.asked.values().any(|one| matches!(one.answer, Answer::Near));
-        match (is_near, self.may_hear_more()) {
+        match (is_near, self.may_hear_more(now)) {
             (true, more) if !more || is_gathered => NextStep::Near,
             (false, false) if !self.asked.is_empty() => NextStep::Nobody,
             _ => NextStep::Wait,

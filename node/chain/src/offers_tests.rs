@@ -155,6 +155,19 @@ fn who_is_not_far_behind_follows_and_so_does_who_finds_nobody() {
     assert_eq!(offers.next_step(now), NextStep::Nobody);
 }
 
+#[test]
+fn a_source_that_failed_and_is_not_asked_again_holds_nobody_up() {
+    let (mut offers, now, later) = (Offers::new(WINDOW_BLOCKS), TimeMs(0), TimeMs(RETRY_WITHIN_MS));
+    assert_eq!(offers.to_ask(now, [9, 1]), [9, 1]);
+    offers.on_offer(now, 9, offer(30, 0, 0));
+    offers.on_offer(now, 1, offer(31, 0, 0));
+    offers.on_failed(now, 9);
+    assert!(offers.to_ask(later, [1]).is_empty());
+    assert_eq!([now, later].map(|at| offers.may_hear_more(at)), [true, false]);
+    offers.exclude(1);
+    assert_eq!([now, later].map(|at| offers.next_step(at)), [NextStep::Wait, NextStep::Nobody]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
     /// Whatever peers answer: few are asked at a time, none too often, and it ends.
@@ -183,7 +196,7 @@ proptest! {
             }
         }
         prop_assert!(asks.values().all(|&tries| tries <= TRIES_MAX));
-        prop_assert!(waiting.is_empty() && !offers.may_hear_more(), "{:?}", waiting);
+        prop_assert!(waiting.is_empty() && !offers.may_hear_more(now), "{:?}", waiting);
         prop_assert!(matches!(offers.next_step(now.plus_ms(GATHER_MS)), NextStep::Near | NextStep::Nobody));
     }
 }

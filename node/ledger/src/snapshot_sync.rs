@@ -125,14 +125,14 @@ impl<'a> SnapshotSync<'a> {
     /// The final block that a snapshot brought; nothing when this node is not far behind, or nobody has one for it.
     pub(super) async fn run(mut self) -> Option<FinalTip> {
         loop {
-            self.ask_for_offers();
+            let is_connected = self.ask_for_offers();
             match self.offers.next_step(monotonic()) {
                 NextStep::Near => return None,
-                NextStep::Nobody => {
+                NextStep::Nobody if is_connected => {
                     tracing::warn!("no peer has a snapshot for this node: it follows block by block");
                     return None;
                 }
-                NextStep::Wait => {
+                NextStep::Wait | NextStep::Nobody => {
                     if let Some(heard) = self.next(TICK).await {
                         self.on_heard(heard);
                     }
@@ -157,9 +157,9 @@ impl<'a> SnapshotSync<'a> {
         let (plan, assembler) = (ChunkPlan::new(chunks), Assembler::new(manifest));
         let mut download = Download { content, height, plan, assembler, pairs: Vec::new() };
         while !download.plan.is_complete() {
-            self.ask_for_offers();
+            let is_connected = self.ask_for_offers();
             self.ask_for_chunks(&mut download);
-            if download.plan.is_stuck() && !self.offers.may_hear_more() {
+            if is_connected && download.plan.is_stuck() && !self.offers.may_hear_more(monotonic()) {
                 return Err(TakeError::NoSourceLeft { missing: download.plan.missing(), chunks });
             }
             let until = download.plan.next_wakeup().map_or(LATE_MS, |at| at.since_ms(monotonic()));
@@ -182,7 +182,9 @@ impl<'a> SnapshotSync<'a> {
         Ok(written.await.map_err(|error| TakeError::Storage(error.to_string()))??)
     }
 
-    fn ask_for_offers(&mut self) {
+    /// Tells whether anybody is connected: a node that is cut off gives nothing up.
+    fn ask_for_offers(&mut self) -> bool {
+        let is_connected = !self.control.peers().is_empty();
         let connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
         for peer in self.offers.to_ask(monotonic(), connected) {
             let (ledger, control, far) = (self.ledger.clone(), self.control.clone(), self.far);
@@ -195,6 +197,7 @@ impl<'a> SnapshotSync<'a> {
                 }
             });
         }
+        is_connected
     }
 
     fn ask_for_chunks(&mut self, download: &mut Download) {
