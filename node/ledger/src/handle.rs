@@ -108,6 +108,7 @@ struct Inner {
     finals: watch::Sender<FinalBlockTip>,
     /// When the last block became final here, or this node started, by a clock that nobody sets.
     final_at_ms: AtomicU64,
+    height_at_start: Height,
     halted: ArcSwapOption<String>,
     /// Why this validator signs nothing, if it does not.
     silent: ArcSwapOption<String>,
@@ -157,6 +158,7 @@ impl LedgerHandle {
             recent: RecentFinals::default(),
             proposer: AtomicU64::new(0),
             finals: watch::Sender::new(parts.tip),
+            height_at_start: parts.tip.height,
             final_at_ms: AtomicU64::new(clock::monotonic().0),
             halted: ArcSwapOption::empty(),
             silent: ArcSwapOption::empty(),
@@ -252,7 +254,8 @@ impl LedgerHandle {
         let FinalBlockTip { height, time: block_time, .. } = *self.0.finals.borrow();
         let still_ms = clock::monotonic().0.saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed));
         let is_waiting = self.halted().is_some() || self.disk().is_read_only();
-        let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms };
+        let has_advanced = height > self.0.height_at_start;
+        let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
         progress.complaint().filter(|_| !is_waiting && self.outdated().is_none())
     }
 
@@ -386,8 +389,7 @@ impl LedgerHandle {
             tracing::error!(height = %header.height, ?failed, "what was due could not be done: a defect; every node leaves it as it was");
         }
         self.0.metrics.pool_transactions.set(i64::try_from(self.pool().len()).unwrap_or(i64::MAX));
-        self.0.final_at_ms.store(clock::monotonic().0, Ordering::Relaxed);
-        self.0.finals.send_replace(FinalBlockTip { height: header.height, time: header.time, block: header.id() });
+        self.set_tip(FinalBlockTip { height: header.height, time: header.time, block: header.id() });
     }
 
     /// Brings the roster up to a block that became final.
@@ -425,6 +427,7 @@ impl LedgerHandle {
     }
 
     pub(crate) fn set_tip(&self, tip: FinalBlockTip) {
+        self.0.final_at_ms.store(clock::monotonic().0, Ordering::Relaxed);
         self.0.finals.send_replace(tip);
     }
 

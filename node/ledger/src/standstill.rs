@@ -20,19 +20,29 @@ pub(crate) struct Progress {
     pub(crate) block_time: TimeMs,
     /// How long ago it became final here, or this node started, whatever clocks say.
     pub(crate) still_ms: u64,
+    /// Whether any block became final since this node started.
+    pub(crate) has_advanced: bool,
 }
 
 impl Progress {
     /// What is wrong, until when, and what to do; nothing while all is well.
     pub(crate) fn complaint(&self) -> Option<String> {
-        let Self { now, height, block_time, still_ms } = *self;
+        let Self { now, height, block_time, still_ms, has_advanced } = *self;
         let (ahead_ms, behind_ms) = (block_time.0.saturating_sub(now.0), now.0.saturating_sub(block_time.0));
         if height.0 == 0 {
-            return None;
+            return (still_ms > STALLED_MS).then(|| {
+                format!(
+                    "this node has no block after {}: it still fetches a snapshot, or fewer than two thirds of the validators run or \
+                     can be reached",
+                    SpanMs(still_ms)
+                )
+            });
         }
+        // Only blocks that arrive say anything about this node's clock.
+        let do_blocks_arrive = has_advanced && still_ms <= STILL_MS;
         if ahead_ms > CLOCKS_APART_MS {
             let apart = SpanMs(ahead_ms);
-            return Some(if still_ms > STILL_MS {
+            return Some(if !do_blocks_arrive {
                 format!(
                     "no block can become final for another {apart}: the last one, {height}, is that far ahead of this node's clock, and block \
                      time never goes back. Clocks of most validators were ahead and have been set right; the ledger goes on by itself \
@@ -52,11 +62,12 @@ impl Progress {
             ));
         }
         (behind_ms > STALLED_MS).then(|| {
-            format!(
-                "the last final block here, {height}, is of {} ago by this node's clock, though blocks arrive: either this node is catching up, \
-                 or its clock is that far ahead; if this stays, set the clock",
-                SpanMs(behind_ms)
-            )
+            let why = if do_blocks_arrive {
+                "though blocks arrive: either this node is catching up, or its clock is that far ahead; if this stays, set the clock"
+            } else {
+                "and no newer one arrives: this node has not reached the validators yet, or the chain stands still"
+            };
+            format!("the last final block here, {height}, is of {} ago by this node's clock, {why}", SpanMs(behind_ms))
         })
     }
 }
@@ -70,7 +81,20 @@ mod tests {
     fn complaint(block_ahead_ms: i64, still_ms: u64) -> Option<String> {
         let now = TimeMs(100 * HOUR_MS);
         let block_time = TimeMs(now.0.saturating_add_signed(block_ahead_ms));
-        Progress { now, height: Height(7), block_time, still_ms }.complaint()
+        Progress { now, height: Height(7), block_time, still_ms, has_advanced: true }.complaint()
+    }
+
+    #[test]
+    fn a_node_that_gets_no_blocks_says_so_and_blames_no_clock() {
+        let started = |height, still_ms, has_advanced| {
+            Progress { now: TimeMs(HOUR_MS), height: Height(height), block_time: TimeMs(0), still_ms, has_advanced }
+                .complaint()
+        };
+        for said in [started(7, 1_000, false), started(7, 59_000, false), started(7, 20_000, true)] {
+            assert!(said.as_ref().unwrap().ends_with("the chain stands still"), "{said:?}");
+        }
+        assert_eq!(started(0, 59_000, false), None);
+        assert!(started(0, 61_000, false).unwrap().contains("no block after 1 min 1 s"));
     }
 
     #[test]
