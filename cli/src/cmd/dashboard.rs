@@ -31,6 +31,10 @@ pub(crate) struct Dashboard {
 
 impl Dashboard {
     pub(crate) fn run(mut self, session: &Session) -> Result<()> {
+        // Keys lie here for days: out of core dumps, and of reach for the user's other programs, attached agents among them.
+        #[cfg(target_os = "linux")]
+        rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)
+            .context("closing this process's memory to others")?;
         let port = self.port.unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .with_context(|| format!("port {port} can't be used; name another with --port"))?;

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
+use axum::body::{Body, to_bytes};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
@@ -20,6 +21,7 @@ use crate::exit::UsageError;
 use crate::output::sentence;
 
 const TOKEN_BYTES: usize = 16;
+const ORDER_BYTES_MAX: usize = 1 << 20;
 
 /// A dashboard that has its port and does not answer yet.
 pub(crate) struct Server {
@@ -89,12 +91,16 @@ async fn signer(State(desk): State<Arc<Desk>>, headers: HeaderMap) -> Json<Value
     Json(json!({"node": format!("http://{}", desk.node), "keys": keys}))
 }
 
-async fn order(State(desk): State<Arc<Desk>>, headers: HeaderMap, body: String, step: Step) -> Response {
+async fn order(State(desk): State<Arc<Desk>>, headers: HeaderMap, body: Body, step: Step) -> Response {
     if !desk.admits(&headers) {
         return problem(StatusCode::UNAUTHORIZED, "open the whole address that `mesh30k dashboard` printed last");
     }
+    // Only now: without the token nobody has this process wait for a body, or keep one.
+    let Ok(body) = to_bytes(body, ORDER_BYTES_MAX).await else {
+        return problem(StatusCode::PAYLOAD_TOO_LARGE, &format!("an order has at most {ORDER_BYTES_MAX} bytes"));
+    };
     let handled = tokio::task::spawn_blocking(move || {
-        let OrderRequest { key, order } = serde_json::from_str(&body).context("this is no order")?;
+        let OrderRequest { key, order } = serde_json::from_slice(&body).context("this is no order")?;
         let signer = desk.signers.iter().find(|signer| signer.name == key);
         signer.with_context(|| format!("key {key} is not unlocked here"))?.handle(order, step)
     });
@@ -123,4 +129,23 @@ fn problem(status: StatusCode, detail: &str) -> Response {
     let body =
         json!({"type": "about:blank", "title": status.canonical_reason(), "status": status.as_u16(), "detail": detail});
     (status, [(header::CONTENT_TYPE, "application/problem+json")], body.to_string()).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt as _, stream};
+
+    use super::*;
+
+    #[test]
+    fn no_body_is_waited_for_without_the_token_and_no_large_one_kept_with_it() {
+        let status = |token: &str, body| {
+            let desk = Desk { node: String::new(), authorization: blake3::hash(b"Bearer 1"), signers: Vec::new() };
+            let headers = HeaderMap::from_iter([(header::AUTHORIZATION, token.parse().unwrap())]);
+            order(State(Arc::new(desk)), headers, body, Step::Execute).now_or_never().map(|answer| answer.status())
+        };
+        let endless = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
+        assert_eq!(status("Bearer 2", endless), Some(StatusCode::UNAUTHORIZED));
+        assert_eq!(status("Bearer 1", vec![0_u8; ORDER_BYTES_MAX + 1].into()), Some(StatusCode::PAYLOAD_TOO_LARGE));
+    }
 }

@@ -36,14 +36,14 @@ impl Signer {
     pub(super) fn handle(&self, order: Order, step: Step) -> Result<Outcome> {
         ensure!(self.is_operator || matches!(order, Order::Vote { .. }), "key {} is no operator's", self.name);
         let now = self.wallet.now();
-        let unsigned = |op| order_file::unsigned(&self.wallet, op, now.plus_ms(VALID_MINUTES * MINUTE_MS));
+        let draft = |op| order_file::draft(&self.wallet, op, now.plus_ms(VALID_MINUTES * MINUTE_MS));
         match order {
             Order::Vote { proposal, choice } => self.vote(ProposalId(proposal), choice.parse()?, step),
             Order::Freeze { scope, reason, minutes } => {
                 let until = now.plus_ms(u64::from(minutes) * MINUTE_MS);
-                self.sign(unsigned(Operation::Freeze(Freeze { scope, reason, until }))?, step)
+                self.sign(draft(Operation::Freeze(Freeze { scope, reason, until }))?, step)
             }
-            Order::Thaw { scope, reason } => self.sign(unsigned(Operation::Thaw(Thaw { scope, reason }))?, step),
+            Order::Thaw { scope, reason } => self.sign(draft(Operation::Thaw(Thaw { scope, reason }))?, step),
             Order::Countersign { file } => self.sign(serde_json::from_str(&file).context(NO_ORDER)?, step),
             Order::Cascade { sector, in_ms, priority } => self.cascade(sector, in_ms, priority, step),
             Order::Council(request) if step == Step::Preview => {
@@ -64,9 +64,10 @@ impl Signer {
         ensure!(row.status == ProposalStatus::Active.to_string(), "voting on proposal {proposal} has ended");
         if step == Step::Preview {
             let changes: String = row.changes.iter().map(|change| format!("{}\n", visible(change))).collect();
-            return Ok(
-                format!("{changes}Key {name} votes {choice} on this, and may change that until voting ends.").into()
-            );
+            return Ok(format!(
+                "{changes}Key {name} votes {choice} on proposal {proposal}, and may change that until voting ends."
+            )
+            .into());
         }
         let row = self.wallet.execute(Operation::Vote(Vote { proposal, choice }), FINAL_TIMEOUT)?;
         Ok(format!("Voted {choice} on proposal {proposal}: final in block {}.", or_dash(row.height)).into())
@@ -75,10 +76,11 @@ impl Signer {
     fn sign(&self, mut order: SignedTransaction, step: Step) -> Result<Outcome> {
         let what = order_file::describe(&order.tx.op).context(NO_ORDER)?;
         let missing = order_file::add_signature(&self.wallet, &mut order)?;
+        let terms = order_file::terms(&order.tx);
         match (step, missing) {
-            (Step::Preview, 0) => Ok(format!("{what}\nWith your signature it is in force at once.").into()),
+            (Step::Preview, 0) => Ok(format!("{what}\nWith your signature it is in force at once.\n{terms}").into()),
             (Step::Preview, _) => {
-                Ok(format!("{what}\nAfter you, {missing} more must sign: you get a file to pass on.").into())
+                Ok(format!("{what}\nAfter you, {missing} more must sign: you get a file to pass on.\n{terms}").into())
             }
             (Step::Execute, 0) => self.submit(&order).map(Outcome::from),
             (Step::Execute, _) => {
