@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use mesh30k_api::client::ApiClient;
-use mesh30k_api::heal::{HealAction, HealOrder, HealOutcome, HealReport, HealStep};
+use mesh30k_api::heal::{HealAction, HealOrder, HealOutcome, HealReport, HealStep, is_within};
 use mesh30k_core::health::BreakerOrder;
 use mesh30k_ledger::types::Scope;
 use mesh30k_terminal::wrap;
@@ -57,8 +57,10 @@ impl Heal {
 
     fn order(&self, session: &Session, client: &ApiClient) -> Result<HealReport> {
         let wallet = session.wallet(&self.key)?;
-        let mut report: HealReport = client.post("/v1/heal", &wallet.order(HealOrder { scope: self.target }))?;
-        for scope in std::mem::take(&mut report.closable) {
+        let nonce = getrandom::u64().map_err(|error| anyhow!("the operating system gave no random bytes: {error}"))?;
+        let mut report: HealReport = client.post("/v1/heal", &wallet.order(HealOrder { scope: self.target, nonce }))?;
+        // The node proposes; nothing is signed beyond what the operator named.
+        for scope in std::mem::take(&mut report.closable).into_iter().filter(|scope| is_within(*scope, self.target)) {
             let order = BreakerOrder { scope, reason: "heal found that its hosts answer".to_owned(), open_for_ms: 0 };
             let step = match client.order_breaker(&wallet.order(order)) {
                 Ok(_) => HealStep::new(HealAction::Reset, scope, HealOutcome::Mended, "most hosts answer; closed"),

@@ -9,13 +9,25 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// What an operator signs for `POST /v1/heal`.
-#[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HealOrder {
     pub scope: Scope,
+    /// Random: each order is obeyed once, and two of one millisecond are two.
+    pub nonce: u64,
 }
 
 impl Order for HealOrder {
     const KIND: &'static str = "heal";
+}
+
+/// Whether healing `target` may close this breaker.
+#[must_use]
+pub fn is_within(breaker: Scope, target: Scope) -> bool {
+    match (breaker, target) {
+        (_, Scope::Global) => true,
+        (Scope::Cluster(cluster), Scope::Sector(sector)) => cluster.sector == sector,
+        _ => breaker == target,
+    }
 }
 
 /// Answer to `POST /v1/heal` and `GET /v1/heal/{scope}`.
@@ -66,6 +78,8 @@ pub enum HealOutcome {
     Well,
     Planned,
     Mended,
+    /// A person wants it as it is.
+    Skipped,
     /// It needs a person.
     Failed,
 }
@@ -93,9 +107,21 @@ impl HealReport {
 
 impl fmt::Display for HealReport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use HealOutcome::{Failed, Mended, Planned, Well};
-        let all = [(Well, "well"), (Planned, "planned"), (Mended, "mended"), (Failed, "failed")];
+        use HealOutcome::{Failed, Mended, Planned, Skipped, Well};
+        let all = [(Well, "well"), (Planned, "planned"), (Mended, "mended"), (Skipped, "skipped"), (Failed, "failed")];
         let some = all.into_iter().filter(|(outcome, _)| self.count(*outcome) > 0);
         out.write_str(&Vec::from_iter(some.map(|(outcome, word)| format!("{} {word}", self.count(outcome)))).join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn healing_a_sector_closes_nothing_beside_or_above_it() {
+        let closes = |breaker: &str| is_within(breaker.parse().unwrap(), "sector:1".parse().unwrap());
+        assert_eq!(["cluster:1-2", "sector:1"].map(closes), [true; 2]);
+        assert_eq!(["cluster:2-1", "sector:2", "global"].map(closes), [false; 3]);
     }
 }

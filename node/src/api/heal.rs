@@ -34,7 +34,7 @@ async fn heal(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Resul
 
 async fn run(state: &ApiState, request: Request) -> Result<Json<HealReport>, ApiError> {
     let (member, scope) = (state.member()?, request.scope());
-    member.healer.check(&request).map_err(|refusal| ApiError::refused(sentence(&refusal)))?;
+    member.healer.admit(&request).map_err(|refusal| ApiError::refused(sentence(&refusal)))?;
     let nobody = || ApiError::not_found(format!("{scope} has no agents; `mesh30k mesh tree` shows what there is"));
     Ok(Json(Survey::of(member, request).ok_or_else(nobody)?.run().await))
 }

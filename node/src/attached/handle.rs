@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::attachment::{Attachment, Seat};
 use super::store::FileError;
+use super::supervision::Absence;
 use super::tokens::{TokenId, id_of};
 use crate::checkpoints::Checkpoints;
 
@@ -165,8 +166,9 @@ impl Attached {
         })
     }
 
-    pub(crate) fn is_supervised(&self, agent: AgentId) -> bool {
-        self.with(agent, |it| it.supervision.is_supervised(monotonic_us())) == Some(true)
+    /// Of an agent whose program is not there; nothing while that is on its way back.
+    pub(crate) fn absence(&self, agent: AgentId) -> Option<Absence> {
+        self.with(agent, |it| it.supervision.absence(monotonic_us()))?
     }
 
     pub(crate) fn order_restart(&self, agent: AgentId) {

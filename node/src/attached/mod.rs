@@ -14,4 +14,5 @@ pub use attachment::one_line;
 pub use handle::{Attached, Pending};
 pub use seating::{AttachError, Seating};
 pub use store::FileError;
+pub(crate) use supervision::Absence;
 pub use tokens::{TokenError, TokenId, Tokens};

@@ -12,8 +12,8 @@ use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{access, lanes};
 
 use super::placement::holders;
-use super::sealed::{Sealed, files};
-use super::wire::Request;
+use super::sealed::files;
+use super::wire::{Request, Sealed};
 use crate::attached::store;
 
 /// Kept for one host, and for all.

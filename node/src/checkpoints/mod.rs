@@ -6,12 +6,14 @@ mod held;
 mod own;
 mod placement;
 mod replicator;
+mod schedule;
 mod sealed;
 mod wire;
 
 pub(crate) use held::Held;
 pub use own::Checkpoints;
 pub(crate) use replicator::{Repair, Replicator};
+pub(crate) use schedule::WaitFor;
 
 /// Where, in a node's folder, the checkpoints of its own agents are,
 pub const OWN_FOLDER: &str = "checkpoints/own";

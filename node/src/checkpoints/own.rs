@@ -11,7 +11,8 @@ use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock::wall_us;
 use zeroize::Zeroizing;
 
-use super::sealed::{Content, Sealed, files};
+use super::sealed::{Content, files};
+use super::wire::Sealed;
 use crate::attached::store::{self, FileError};
 
 /// In memory and on disk. Whatever changes one blocks until it is on disk. Clones are the same.

@@ -12,7 +12,7 @@ use mesh30k_api::journal::ChangeKind;
 use mesh30k_core::health::Mode;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::AgentRecord;
-use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope, TimeMs};
+use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Scope};
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn_blocking;
@@ -20,19 +20,13 @@ use mesh30k_runtime::{lanes, pulse};
 
 use super::own::Checkpoints;
 use super::placement::{COPIES, holders};
-use super::sealed::{Content, Sealed};
-use super::wire::Request;
+use super::schedule::{Found, Schedule, WaitFor};
+use super::sealed::Content;
+use super::wire::{Request, Sealed};
 use crate::attached::{Attached, FileError};
 use crate::mesh::MeshHandle;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// What changed is copied this often, which is what a lost disk costs.
-const COPY_EVERY_MS: u64 = 30_000;
-/// What did not change is read back this often, here and at its holders.
-const VERIFY_EVERY_MS: u64 = 600_000;
-/// How often a lost one is asked for, and how long a silent holder is waited for, which may have a newer copy than the others.
-const SEEK_EVERY_MS: u64 = 3_000;
-const PATIENCE_MS: u64 = 30_000;
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A mebibyte over a slow uplink.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,9 +35,10 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RepairError {
     #[error(
-        "its checkpoint is lost, and {0} of its holders do not answer; it waits for them or for `mesh30k agent forget`"
+        "its checkpoint is lost, and {silent} of its holders do not answer; wait, take the newest copy at hand, if any \
+         (`mesh30k heal agent:{agent}`), or drop it (`mesh30k agent forget`)"
     )]
-    Waiting(usize),
+    Waiting { agent: AgentId, silent: usize },
     #[error("its checkpoint is lost; who has copies is known once its host has caught up with the ledger")]
     Behind,
     #[error("its checkpoint is lost and nobody has a copy; it goes on without its state")]
@@ -81,15 +76,6 @@ impl fmt::Display for Repair {
     }
 }
 
-/// What the loop remembers of an agent.
-struct Schedule {
-    first_seen: TimeMs,
-    tried: TimeMs,
-    is_paused: bool,
-    /// The trouble that the journal has been told of.
-    told: Option<String>,
-}
-
 #[derive(Clone)]
 pub(crate) struct Replicator {
     pub(crate) ledger: LedgerHandle,
@@ -105,8 +91,7 @@ impl Replicator {
         let mut schedules = BTreeMap::new();
         loop {
             for agent in self.agents() {
-                let new = Schedule { first_seen: monotonic(), tried: monotonic(), is_paused: false, told: None };
-                self.look(agent, schedules.entry(agent.id).or_insert(new)).await;
+                self.look(agent, schedules.entry(agent.id).or_insert_with(|| Schedule::new(monotonic()))).await;
             }
             pulse::sleep(LOOK_EVERY).await;
         }
@@ -126,20 +111,15 @@ impl Replicator {
         let (now, own) = (monotonic(), self.attached.checkpoints());
         let is_paused = self.mesh.freezes().view().is_frozen(agent, cluster, self.mesh.now())
             || self.mesh.health().mode() == Some(Mode::Emergency);
-        let is_turn = std::mem::replace(&mut schedule.is_paused, is_paused) != is_paused;
+        let is_turn = schedule.set_paused(is_paused);
         let is_settled = || own.is_settled(agent, &self.attached.log(agent), self.holders(agent).len().min(COPIES));
-        let is_due = match now.since_ms(schedule.tried) {
-            VERIFY_EVERY_MS.. => true,
-            COPY_EVERY_MS.. => !is_settled(),
-            SEEK_EVERY_MS.. => own.content(agent).is_none(),
-            _ => false,
-        };
-        if !is_due && !is_turn {
+        if !is_turn && !schedule.is_due(now, own.content(agent).is_none(), is_settled) {
             return;
         }
-        schedule.tried = now;
+        let repaired = self.repair(agent, schedule.wait_for(now)).await;
+        schedule.on_tried(now, matches!(repaired, Err(RepairError::Waiting { .. })));
         let (journal, subject) = (self.mesh.journal(), Scope::Agent(agent));
-        let trouble = match self.repair(agent, now.since_ms(schedule.first_seen) < PATIENCE_MS).await {
+        let trouble = match repaired {
             Ok(repair) => {
                 if is_turn || repair.restored_from.is_some() || repair.is_rewritten {
                     let state = if is_paused { "checkpoint saved" } else { "checkpoint verified" };
@@ -156,10 +136,10 @@ impl Replicator {
         schedule.told = trouble;
     }
 
-    /// Restores, verifies and copies one. While `is_patient`, a lost one waits for all its holders. Harmless beside itself.
-    pub(crate) async fn repair(&self, agent: AgentId, is_patient: bool) -> Result<Repair, RepairError> {
+    /// Restores, verifies and copies one. Harmless beside itself.
+    pub(crate) async fn repair(&self, agent: AgentId, wait_for: WaitFor) -> Result<Repair, RepairError> {
         let own = self.attached.checkpoints();
-        let restored_from = if own.content(agent).is_none() { self.restore(agent, is_patient).await? } else { None };
+        let restored_from = if own.content(agent).is_none() { self.restore(agent, wait_for).await? } else { None };
         let log = self.attached.log(agent);
         let (sealed, is_rewritten) = self.on_disk(move |own| own.save(agent, log)).await?.ok_or(RepairError::Disk)?;
         let (version, put, holders) = (sealed.version, Request::Put(sealed), self.holders(agent));
@@ -182,7 +162,7 @@ impl Replicator {
     }
 
     /// Takes the newest copy that opens, and says whose it was.
-    async fn restore(&self, agent: AgentId, is_patient: bool) -> Result<Option<NodeId>, RepairError> {
+    async fn restore(&self, agent: AgentId, wait_for: WaitFor) -> Result<Option<NodeId>, RepairError> {
         if self.ledger.stalled().is_some() {
             return Err(RepairError::Behind);
         }
@@ -192,14 +172,20 @@ impl Replicator {
         let mut answers = join_all(self.holders(agent).into_iter().map(ask)).await;
         let (silent, folder) =
             (answers.iter().filter(|(_, answer)| answer.is_none()).count(), self.held_folder.clone());
-        answers.push((self.mesh.me(), Some(self.on_disk(move |_| Ok(Sealed::read(&folder, agent))).await?)));
+        // First, so that a holder's copy of the same version wins.
+        answers.insert(0, (self.mesh.me(), Some(self.on_disk(move |_| Ok(Sealed::read(&folder, agent))).await?)));
         let opened = answers.into_iter().filter_map(|(node, answer)| {
             let copy = answer??;
             Some((copy.version, Some(node), self.attached.checkpoints().unseal(agent, &copy)?))
         });
         let newest = opened.max_by_key(|(version, ..)| *version);
-        if silent > 0 && (is_patient || newest.is_none()) {
-            return Err(RepairError::Waiting(silent));
+        let found = match &newest {
+            Some((_, from, _)) if *from == Some(self.mesh.me()) => Found::InBackup,
+            Some(_) => Found::AtHolder,
+            None => Found::Nowhere,
+        };
+        if !wait_for.is_over(silent, found) {
+            return Err(RepairError::Waiting { agent, silent });
         }
         let name = self.attached.row(agent).map(|row| row.name);
         let (version, from, content) = newest.unwrap_or((0, None, Content { name, ..Content::default() }));

@@ -1,9 +1,8 @@
-//! A checkpoint as it lies on disks and travels: anybody can tell that it is whole, only its node can read or make one.
+//! Sealing a checkpoint: anybody can tell that it is whole, only its node can read or make one.
 
 use std::io;
 use std::path::Path;
 
-use borsh::{BorshDeserialize, BorshSerialize};
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use mesh30k_api::agents::LogRow;
@@ -13,6 +12,8 @@ use mesh30k_ledger::types::{AgentId, Hash};
 use mesh30k_runtime::lanes;
 use serde::{Deserialize, Serialize};
 
+use super::wire::Sealed;
+
 /// What is kept of an agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Content {
@@ -20,16 +21,6 @@ pub(crate) struct Content {
     pub(crate) name: Option<AgentName>,
     pub(crate) state: String,
     pub(crate) log: Vec<LogRow>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) struct Sealed {
-    pub(super) agent: AgentId,
-    /// Rises with each change: microseconds since the Unix epoch, so that it also does after a lost disk.
-    pub(super) version: u64,
-    nonce: [u8; 24],
-    ciphertext: Vec<u8>,
-    checksum: Hash,
 }
 
 impl Sealed {

@@ -5,8 +5,7 @@
 
 mod host;
 mod survey;
-
-use std::sync::Arc;
+mod wire;
 
 use mesh30k_config::datadir::DataDir;
 use mesh30k_ledger_service::LedgerHandle;
@@ -16,8 +15,8 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use tokio_util::sync::CancellationToken;
 
 pub use self::host::Healer;
-pub(crate) use self::host::Request;
 pub(crate) use self::survey::Survey;
+pub(crate) use self::wire::Request;
 use crate::attached::Attached;
 use crate::checkpoints::{HELD_FOLDER, Held, Replicator};
 use crate::mesh::MeshHandle;
@@ -39,7 +38,7 @@ pub(crate) fn start(
     };
     let (roster, metrics) = (post.roster().clone(), post.metrics().clone());
     let held = Held { me: mesh.me(), folder, roster, disk: ledger.disk().clone(), metrics };
-    let healer = Healer { replicator, turn: Arc::default() };
+    let healer = Healer::new(replicator);
     let (copies, orders) = (post.control().accept(lanes::CHECKPOINT)?, post.control().accept(lanes::HEAL)?);
     let kept = (healer.clone(), held, copies, orders, stop.clone());
     spawn_restarted("heal", kept, |(healer, held, copies, orders, stop)| {

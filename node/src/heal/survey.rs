@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use mesh30k_api::heal::{HealAction, HealOutcome, HealReport, HealStep};
+use mesh30k_api::heal::{HealAction, HealOutcome, HealReport, HealStep, is_within};
 use mesh30k_api::journal::ChangeKind;
 use mesh30k_core::registry::AgentState;
 use mesh30k_ledger::codec::encode;
@@ -14,7 +14,7 @@ use mesh30k_p2p::RequestError;
 use mesh30k_runtime::lanes;
 use tokio::time::{sleep, timeout};
 
-use super::host::Request;
+use super::wire::Request;
 use crate::api::Member;
 use crate::attached::one_line;
 
@@ -101,7 +101,15 @@ impl<'a> Survey<'a> {
         if planned.is_empty() || self.request.is_dry() {
             return Ok(planned);
         }
-        self.ask(host, &self.request, MEND_TIMEOUT).await
+        // It answered a moment ago: to be slow at mending makes no office vacant and keeps no breaker open.
+        Ok(self.ask(host, &self.request, MEND_TIMEOUT).await.unwrap_or_else(|error| {
+            let detail = one_line(&format!("node {host} did not say what it did: {error}"));
+            let unknown = |step| HealStep { outcome: HealOutcome::Failed, detail: detail.clone(), ..step };
+            planned
+                .into_iter()
+                .map(|step| if step.outcome == HealOutcome::Planned { unknown(step) } else { step })
+                .collect()
+        }))
     }
 
     async fn ask(&self, host: NodeId, request: &Request, within: Duration) -> Result<Vec<HealStep>, RequestError> {
@@ -109,12 +117,7 @@ impl<'a> Survey<'a> {
         let peer = mesh.roster().peer_of(host).ok_or(RequestError::Lost)?;
         let answer = mesh.post().control().request(peer, lanes::HEAL, encode(request).into(), within).await?;
         let steps: Vec<HealStep> = postcard::from_bytes(&answer).map_err(|_| RequestError::Lost)?;
-        // A host speaks for its own agents only, of two things each.
-        let own = self.agents.iter().filter(|agent| agent.node == host);
-        let own: BTreeSet<String> = own.map(|agent| Scope::Agent(agent.id).to_string()).collect();
-        let is_hosts = |step: &HealStep| matches!(step.action, HealAction::Checkpoint | HealAction::Restart);
-        let steps = steps.into_iter().filter(is_hosts).filter(|step| own.contains(&step.subject)).take(own.len() * 2);
-        Ok(steps.map(|step| HealStep { detail: one_line(&step.detail), ..step }).collect())
+        Ok(credible(steps, self.agents.iter().filter(|agent| agent.node == host).map(|agent| agent.id)))
     }
 
     /// Only a sector's group fills offices; here it is waited for.
@@ -188,25 +191,63 @@ impl<'a> Survey<'a> {
         let target = self.request.scope();
         for breaker in self.member.mesh.health().report().breakers {
             let scope = breaker.scope;
-            let is_inside =
-                matches!((target, scope), (Scope::Sector(sector), Scope::Cluster(it)) if it.sector == sector);
-            if !(is_inside || target == scope || target == Scope::Global) {
+            if !is_within(scope, target) {
                 continue;
             }
             let hosts: BTreeSet<NodeId> =
                 self.agents.iter().filter(|it| scope.covers(it.id, it.cluster)).map(|it| it.node).collect();
             let probes: Vec<bool> = hosts.iter().filter_map(|host| self.answered.get(host).copied()).collect();
-            let there = probes.iter().filter(|is_there| **is_there).count();
-            let found = format!("{there} of {} hosts answer", probes.len());
-            let (outcome, detail) = if breaker.is_by_hand {
-                (HealOutcome::Failed, format!("opened by hand, so closed by hand: `mesh30k breaker close {scope}`"))
-            } else if there * 2 <= probes.len() {
-                (HealOutcome::Failed, format!("{found}; it stays open"))
-            } else {
-                self.report.closable.push(scope);
-                (HealOutcome::Planned, format!("{found}; close it"))
-            };
-            self.report.steps.push(HealStep::new(HealAction::Reset, scope, outcome, detail));
+            let step = reset(scope, breaker.is_by_hand, &probes);
+            self.report.closable.extend((step.outcome == HealOutcome::Planned).then_some(scope));
+            self.report.steps.push(step);
         }
+    }
+}
+
+/// A host speaks for its own agents only, once of the checkpoint of each and once of its program.
+fn credible(steps: Vec<HealStep>, own: impl Iterator<Item = AgentId>) -> Vec<HealStep> {
+    let topics = |agent| [HealAction::Checkpoint, HealAction::Restart].map(|it| (it, Scope::Agent(agent).to_string()));
+    let mut untold: BTreeSet<_> = own.flat_map(topics).collect();
+    let steps = steps.into_iter().filter(|step| untold.remove(&(step.action, step.subject.clone())));
+    steps.map(|step| HealStep { detail: one_line(&step.detail), ..step }).collect()
+}
+
+/// What is to become of a breaker; `probes` says of each of its hosts that was asked whether it answered.
+fn reset(scope: Scope, is_by_hand: bool, probes: &[bool]) -> HealStep {
+    let (there, asked) = (probes.iter().filter(|is_there| **is_there).count(), probes.len());
+    let (outcome, detail) = if is_by_hand {
+        (HealOutcome::Skipped, format!("opened by hand, so closed by hand: `mesh30k breaker close {scope}`"))
+    } else if asked == 0 {
+        (HealOutcome::Failed, format!("none of its hosts was asked: `mesh30k heal {scope}`"))
+    } else if there * 2 <= asked {
+        (HealOutcome::Failed, format!("{there} of {asked} hosts answer; it stays open"))
+    } else {
+        (HealOutcome::Planned, format!("{there} of {asked} hosts answer; close it"))
+    };
+    HealStep::new(HealAction::Reset, scope, outcome, detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use HealAction::{Reset, Restart};
+    use HealOutcome::{Failed, Planned, Skipped};
+
+    use super::*;
+
+    #[test]
+    fn a_host_speaks_once_and_plainly_of_what_is_its_own() {
+        let said = [(Reset, "agent:7"), (Restart, "agent:8"), (Restart, "agent:7"), (Restart, "agent:7")];
+        let said = said.map(|(action, subject)| HealStep::new(action, subject, Failed, "a\u{1b}b"));
+        let kept = credible(said.into(), [AgentId(7)].into_iter());
+        let kept = Vec::from_iter(kept.iter().map(|step| (step.action, &*step.subject, &*step.detail)));
+        assert_eq!(kept, [(Restart, "agent:7", "a b")]);
+    }
+
+    #[test]
+    fn a_breaker_closes_when_most_hosts_answer_and_one_opened_by_hand_is_no_failure() {
+        let cases: [(bool, &[bool]); 4] =
+            [(true, &[true]), (false, &[]), (false, &[true, false]), (false, &[true, true, false])];
+        let outcomes = cases.map(|(is_by_hand, probes)| reset(Scope::Global, is_by_hand, probes).outcome);
+        assert_eq!(outcomes, [Skipped, Failed, Failed, Planned]);
     }
 }

@@ -27,7 +27,7 @@ fn block(words: &str) -> &'static str {
 }
 
 /// The shell of a node's owner.
-fn shell_at(mesh: &TestMesh, number: u32) -> Shell {
+pub(crate) fn shell_at(mesh: &TestMesh, number: u32) -> Shell {
     let node = mesh.node(number);
     let shell = Shell::of(node.config.parent().unwrap(), mesh).with("MESH30K_API", &node.api_url());
     shell.with("CONFIG", node.config.to_str().unwrap())
@@ -43,7 +43,7 @@ fn paste(shell: &Shell, block: &str) -> String {
 }
 
 /// The book's resident program; each of its processes notes its id.
-fn attach_counter(shell: &Shell) -> Background {
+pub(crate) fn attach_counter(shell: &Shell) -> Background {
     let noting = "import os\nwith open('pids', 'a') as pids: print(os.getpid(), file=pids)\n";
     fs::write(shell.home().join("counter.py"), format!("{noting}{}", block("@agent("))).unwrap();
     let attached = shell.paste("counter", &format!("mesh30k agent sdk > mesh30k.py\nexec {}", block("--resident")));
@@ -78,13 +78,13 @@ fn ask(mesh: &TestMesh, number: u32, name: &str) -> String {
 }
 
 /// Heals from all these shells at once.
-fn heal<const N: usize>(shells: [&Shell; N], arguments: &str) -> [HealReport; N] {
+pub(crate) fn heal<const N: usize>(shells: [&Shell; N], arguments: &str) -> [HealReport; N] {
     let running = shells.map(|shell| shell.paste("heal", &format!("exec mesh30k heal {arguments} --json")));
     running.map(Background::ended).map(|it| serde_json::from_str(&it.stdout).unwrap_or_else(|_| panic!("{it:?}")))
 }
 
 /// How many steps say these words.
-fn saying(reports: &[HealReport], words: &str) -> usize {
+pub(crate) fn saying(reports: &[HealReport], words: &str) -> usize {
     let steps = reports.iter().flat_map(|report| &report.steps);
     steps.filter(|step| format!("{} {}", step.subject, step.detail).contains(words)).count()
 }

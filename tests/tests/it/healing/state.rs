@@ -4,6 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use mesh30k_api::agents::CheckpointRow;
+use mesh30k_api::heal::{HealOrder, HealReport};
+use mesh30k_ledger::types::Scope;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
@@ -39,6 +41,11 @@ fn a_state_outlives_its_program_a_flipped_bit_and_its_disk() {
     let reports = heal([&here, &there], "global");
     assert_eq!(saying(&reports, "written anew"), 1, "{reports:?}");
     assert_ne!(fs::read(&copy).unwrap(), before, "{reports:?}");
+    let order = mesh.wallet("operator", 1).order(HealOrder { scope: Scope::Global, nonce: 0 });
+    let give = |number| mesh.api(number).post::<_, HealReport>("/v1/heal", &order);
+    give(HOST).unwrap();
+    let replayed = [give(1).unwrap()];
+    assert!(saying(&replayed, "obeyed before") > 0, "{replayed:?}");
     follow(&there, AFTER_A_FREEZE, |_| ());
     follow(&there, DAILY_CHECK, |_| ());
 

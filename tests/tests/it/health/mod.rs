@@ -1,6 +1,7 @@
 //! Hosts die, breakers open, modes change, and what these forbid is refused.
 
 mod breakers;
+mod healed;
 mod modes;
 mod timeline;
 
