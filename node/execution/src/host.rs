@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use wasmi::{Caller, Extern, Linker, ResourceLimiter, ValType};
-use wasmi_core::LimiterError;
+use wasmi_core::{LimiterError, MemoryError, TableError};
 
 /// Import module name of every host function.
 pub(super) const MODULE: &str = "mesh30k";
@@ -131,6 +131,24 @@ impl ResourceLimiter for Guest {
 
     fn table_growing(&mut self, _: usize, desired: usize, maximum: Option<usize>) -> Result<bool, LimiterError> {
         Ok(desired <= MAX_TABLE_ELEMENTS && maximum.is_none_or(|maximum| desired <= maximum))
+    }
+
+    /// A guest that saw the machine's want of memory could answer here as nowhere else, and so have an honest host taken for a liar.
+    fn memory_grow_failed(&mut self, error: &MemoryError) -> Result<(), LimiterError> {
+        match error {
+            MemoryError::OutOfSystemMemory => Err(LimiterError::ResourceLimiterDeniedAllocation),
+            _ => Ok(()),
+        }
+    }
+
+    /// The same. And wasmi 2.0.0 resumes at an earlier instruction when a slice of fuel ends within `table.grow`: rather a trap.
+    fn table_grow_failed(&mut self, error: &TableError) -> Result<(), LimiterError> {
+        match error {
+            TableError::OutOfSystemMemory | TableError::OutOfFuel { .. } => {
+                Err(LimiterError::ResourceLimiterDeniedAllocation)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn instances(&self) -> usize {

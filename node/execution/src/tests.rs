@@ -93,6 +93,34 @@ fn a_switch_thrown_from_another_thread_stops_a_task() {
 }
 
 #[test]
+fn a_guest_does_not_learn_that_the_machine_lacks_memory() {
+    use wasmi::ResourceLimiter as _;
+    let mut guest = host::Guest::new(1 << 20, 0);
+    assert!(guest.memory_grow_failed(&wasmi_core::MemoryError::OutOfSystemMemory).is_err());
+    assert!(guest.table_grow_failed(&wasmi_core::TableError::OutOfSystemMemory).is_err());
+}
+
+#[test]
+fn nothing_runs_twice_when_a_slice_of_fuel_ends_while_a_table_grows() {
+    let after = |rounds: u64| {
+        let wasm = module(&format!(
+            r#"(memory (export "memory") 1) (table 0 funcref) (global $begun (mut i64) (i64.const 0))
+               (func (export "alloc") (param i32) (result i32) (i32.const 0))
+               (func (export "run") (param $round i32) (param i32) (result i64)
+                 (global.set $begun (i64.add (global.get $begun) (i64.const 1)))
+                 (loop $burn (local.set $round (i32.add (local.get $round) (i32.const 1)))
+                   (br_if $burn (i32.lt_u (local.get $round) (i32.const {rounds}))))
+                 (drop (table.grow (ref.null func) (i32.const 10000)))
+                 (global.get $begun))"#
+        ));
+        run(&wasm, b"", ROOMY)
+    };
+    let [one, two] = [1, 2].map(|rounds| after(rounds).unwrap().fuel);
+    let times_begun = after((meter::SLICE_FUEL + 100 - one) / (two - one)).map(|execution| execution.output.len());
+    assert!(matches!(times_begun, Err(ExecutionError::Trap { .. })), "{times_begun:?}");
+}
+
+#[test]
 fn growing_to_four_gib_is_refused_with_what_was_asked() {
     let limits = Limits { memory_bytes: 1 << 20, ..ROOMY };
     let grow = with_run("(drop (memory.grow (i32.const 65535))) (i64.const 0)");
