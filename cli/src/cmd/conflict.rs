@@ -74,10 +74,15 @@ impl Conflict {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::List { all, sector, agent, limit } => {
+                let if_none = match (sector.is_some() || agent.is_some(), all) {
+                    (true, _) => "no conflict matches",
+                    (false, true) => "no conflict is logged",
+                    (false, false) => "no conflict is open, and nobody is in quarantine",
+                };
                 let sector = sector.map(|sector| format!("&sector={sector}")).unwrap_or_default();
                 let agent = agent.map(|agent| format!("&agent={agent}")).unwrap_or_default();
                 let path = format!("/v1/conflicts?all={all}&limit={limit}{sector}{agent}");
-                list(session, &session.client()?.get(&path)?, all)
+                list(session, &session.client()?.get(&path)?, if_none)
             }
             Self::Show { id } => show(session, &session.client()?.get(&format!("/v1/conflicts/{id}"))?),
             Self::Resolve { id, decision, reason, key } => {
@@ -95,7 +100,7 @@ impl Conflict {
     }
 }
 
-fn list(session: &Session, list: &ConflictList, all: bool) -> Result<()> {
+fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<()> {
     if session.wants_json() {
         json(list)?;
     } else if !list.conflicts.is_empty() {
@@ -116,7 +121,7 @@ fn list(session: &Session, list: &ConflictList, all: bool) -> Result<()> {
             line(format!("the first {} of {}; see --limit, --sector, --agent", list.conflicts.len(), list.matching));
         }
     } else if list.unanswered.is_empty() {
-        line(if all { "no conflict is logged" } else { "no conflict is open, and nobody is in quarantine" });
+        line(if_none);
     }
     if !list.unanswered.is_empty() {
         let sectors: Vec<String> = list.unanswered.iter().map(ToString::to_string).collect();
@@ -144,7 +149,7 @@ fn show(session: &Session, row: &ConflictRow) -> Result<()> {
     evidence(&conflict.observation).into_iter().for_each(|(name, value)| fact(name, value));
     fact("examined", finding(&conflict.finding, &conflict.observation));
     match case.resolution.as_ref().map(|resolution| (&resolution.by, utc(resolution.at))) {
-        None => fact("state", "open: no rule decides it".to_owned()),
+        None => fact("state", format!("open: {}", doubt(&conflict.finding))),
         Some((Decider::Rule(rule), at)) => fact("state", format!("{} by {rule}, {at}", case.state())),
         Some((Decider::Operator { key, reason, .. }, at)) => {
             fact("state", format!("{} by an operator, {at}", case.state()));
@@ -157,6 +162,14 @@ fn show(session: &Session, row: &ConflictRow) -> Result<()> {
         fact("next", format!("mesh30k conflict resolve {id} {decisions} --reason TEXT"));
     }
     Ok(())
+}
+
+/// Why no rule decides. Who upholds a conflict should know that anybody can report one.
+const fn doubt(finding: &Finding) -> &'static str {
+    match finding {
+        Finding::Polled { .. } => "no majority of hosts says which context is right",
+        _ => "there is only the reporter's word for it",
+    }
 }
 
 fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
@@ -221,6 +234,7 @@ fn verify(session: &Session, sector: u32) -> Result<()> {
             bail!("the coordinator of sector {sector} tells more records than a log keeps, {RECORDS_KEPT}");
         }
     }
+    check_whole(chain.records.first().map_or(1, |first| first.number), chain.records.len() as u64)?;
     let (head, anchor) = (verify_chain(&chain.records)?, anchor(&chain.records, chain.anchored)?);
     if session.wants_json() {
         return json(&chain);
@@ -232,6 +246,14 @@ fn verify(session: &Session, sector: u32) -> Result<()> {
             line(anchor);
         }
         None => line(format!("sector {sector}: no conflict is logged")),
+    }
+    Ok(())
+}
+
+/// Any end of a chain verifies, so a coordinator could hide what came before.
+fn check_whole(first: u64, told: u64) -> Result<()> {
+    if first != 1 && told < RECORDS_KEPT {
+        bail!("the coordinator withholds the records before {first}: it tells {told}, and a log keeps {RECORDS_KEPT}");
     }
     Ok(())
 }
@@ -253,6 +275,14 @@ fn anchor(records: &[ConflictRecord], anchored: Option<Hash>) -> Result<String> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_full_log_may_lack_its_beginning() {
+        assert_eq!(
+            [(1, 5), (2, 5), (2, RECORDS_KEPT)].map(|(first, told)| check_whole(first, told).is_ok()),
+            [true, false, true]
+        );
+    }
 
     #[test]
     fn a_log_that_lacks_the_anchored_head_does_not_pass() {

@@ -94,13 +94,13 @@ impl Shared {
     }
 
     pub(super) fn suspect(&self, suspicion: Suspicion) {
-        if !lock(&self.suspicions).push(suspicion) {
+        if !self.outbox().push(suspicion) {
             self.metrics.count_drops("conflict-outbox", 1);
         }
     }
 
-    pub(super) fn take_suspicions(&self) -> Vec<Suspicion> {
-        lock(&self.suspicions).take()
+    pub(super) fn outbox(&self) -> MutexGuard<'_, Outbox> {
+        lock(&self.suspicions)
     }
 
     pub(super) fn stop(&self) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mesh30k_api::journal::ChangeKind;
 use mesh30k_consensus::group::GroupId;
 use mesh30k_core::conflict::{
-    Case, Conflict, ConflictId, ConflictLog, Decider, Finding, Intake, IntakeRefusal, Resolution, ResolveOrder, Rule,
-    Suspicion, URGENT, Verdict,
+    Case, Conflict, ConflictId, ConflictLog, Decider, Intake, IntakeRefusal, Resolution, ResolveOrder, Rule, Suspicion,
+    URGENT, Verdict,
 };
 use mesh30k_core::event::ConflictKind;
 use mesh30k_core::lead::SectorEntry;
@@ -60,7 +60,8 @@ impl Clerk<'_> {
     async fn take(&self, reporter: NodeId, mut suspicions: Vec<Suspicion>) -> Result<(), ConflictError> {
         suspicions.truncate(BATCH_MAX);
         // A long run outlasts its reporter's patience, who then asks again.
-        suspicions.retain(|suspicion| !self.was_run(suspicion));
+        suspicions
+            .retain(|suspicion| suspicion.work.is_none() || !self.read(|log| log.has_run(&suspicion.observation)));
         let mut conflicts = self.hub.examine(self.sector, reporter, suspicions).await?;
         if conflicts.is_empty() {
             return Ok(());
@@ -74,7 +75,7 @@ impl Clerk<'_> {
             };
             intake.admit(conflict).inspect_err(count).is_ok()
         });
-        let Some(worst) = conflicts.iter().max_by_key(|it| it.observation.priority()).cloned() else { return Ok(()) };
+        let Some(worst) = conflicts.iter().max_by_key(|it| it.gravity()).cloned() else { return Ok(()) };
         let reason = format!("{}, says node {reporter} (1 of {})", worst.observation, conflicts.len());
         self.commit(SectorEntry::Conflicts(conflicts)).await?;
         let (journal, subject) = (self.hub.mesh.journal(), Scope::Agent(worst.agent));
@@ -87,13 +88,6 @@ impl Clerk<'_> {
             None => journal.info(ChangeKind::Conflict, subject, "open", reason),
         }
         Ok(())
-    }
-
-    fn was_run(&self, suspicion: &Suspicion) -> bool {
-        let is_it = |Case { conflict, .. }: &Case| {
-            matches!(conflict.finding, Finding::Ran(_)) && conflict.observation == suspicion.observation
-        };
-        suspicion.work.is_some() && self.read(|log| log.cases().any(is_it))
     }
 
     async fn resolve(&self, signed: SignedOrder<ResolveOrder>) -> Result<Case, ConflictError> {

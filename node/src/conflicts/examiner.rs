@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 
 use futures::future::join_all;
-use mesh30k_core::conflict::{
-    Conflict, ContextPoll, Finding, MAX_SAID_BYTES, Observation, SignedTestimony, Suspicion, Work,
-};
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId};
+use mesh30k_core::conflict::{Conflict, ContextPoll, Finding, Observation, SignedTestimony, Suspicion, Work};
+use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
 use mesh30k_runtime::clock::monotonic_us;
 
 use super::handle::{ConflictHandle, fresh_input};
@@ -27,7 +25,7 @@ impl ConflictHandle {
         mut suspicions: Vec<Suspicion>,
     ) -> Result<Vec<Conflict>, ConflictError> {
         let told = suspicions.len();
-        suspicions.retain(|suspicion| self.is_founded(sector, reporter, suspicion));
+        suspicions.retain(|suspicion| suspicion.is_coherent() && self.is_founded(sector, reporter, suspicion));
         self.mesh.post().metrics().count_drops("conflict-unfounded", (told - suspicions.len()) as u64);
         let is_asked = |it: &Observation| it.receipt().is_none() && !matches!(it, Observation::Failure { .. });
         let asked = suspicions.iter().filter(|it| is_asked(&it.observation)).map(|it| it.agent).collect();
@@ -57,19 +55,13 @@ impl ConflictHandle {
         };
         let leads = self.mesh.lead_of(agent.cluster).is_some_and(|(lead, _)| lead == reporter);
         match &suspicion.observation {
-            Observation::Digest { said, .. } => leads && said.len() <= MAX_SAID_BYTES,
-            Observation::Probe { .. } | Observation::Paradox { .. } => leads,
+            Observation::Digest { .. } | Observation::Probe { .. } | Observation::Paradox { .. } => leads,
             Observation::Context { expected, .. } => {
                 reporter == post.me() && *expected == self.arrival.context_hash(post.context())
             }
             Observation::Failure { .. } => reporter == agent.node,
             Observation::Repeat { receipt, .. } | Observation::Output { receipt, .. } => {
-                let report = &receipt.report;
-                let fits =
-                    |work: &Work| (Hash::of(&work.module), Hash::of(&work.input)) == (report.module, report.input);
-                report.agent == agent.id
-                    && post.host_key(agent.node).is_some_and(|key| receipt.is_signed_by_host(&key, post.context()))
-                    && suspicion.work.as_ref().is_none_or(fits)
+                post.host_key(agent.node).is_some_and(|key| receipt.is_signed_by_host(&key, post.context()))
             }
         }
     }

@@ -162,7 +162,7 @@ impl ConflictHandle {
     }
 
     pub(super) fn now(&self) -> TimeMs {
-        TimeMs(u64::try_from(self.mesh.now().0 / 1_000).unwrap_or(0))
+        self.mesh.now().to_ms()
     }
 
     pub(super) fn count_drop(&self, why: &'static str) {

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
-use mesh30k_core::conflict::{Observation, Suspicion};
+use mesh30k_core::conflict::{Observation, ReportKind, Suspicion};
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, SectorId};
 
 use super::handle::{ASKED_AT_ONCE, ConflictHandle, fresh_input};
-use super::wire::{Answer, BATCH_MAX, Request, SectorRequest};
+use super::wire::{Answer, Request, SectorRequest};
 use crate::sectors::registrations;
 
 impl ConflictHandle {
@@ -42,22 +42,23 @@ impl ConflictHandle {
     }
 
     /// Sends what waits. What no coordinator has acknowledged waits on.
-    pub(super) async fn report(&self) {
+    pub(super) async fn report(&self, kind: ReportKind) {
+        let host_of = |agent| self.mesh.roster().agents.get(&agent).map(|record| record.node);
         let mut sectors: BTreeMap<SectorId, Vec<Suspicion>> = BTreeMap::new();
-        for suspicion in self.arrival.take_suspicions() {
+        for suspicion in self.arrival.take_suspicions(kind, host_of) {
             match self.sector_of(suspicion.agent) {
                 Ok(sector) => sectors.entry(sector).or_default().push(suspicion),
                 Err(_) => self.count_drop("conflict-unfounded"),
             }
         }
-        stream::iter(sectors).for_each_concurrent(ASKED_AT_ONCE, |(sector, all)| self.report_to(sector, all)).await;
+        stream::iter(sectors)
+            .for_each_concurrent(ASKED_AT_ONCE, |(sector, all)| self.report_to(sector, kind, all))
+            .await;
     }
 
-    async fn report_to(&self, sector: SectorId, suspicions: Vec<Suspicion>) {
-        // A task fills a message by itself, and may have to wait for its turn.
-        let (light, heavy): (Vec<_>, Vec<_>) = suspicions.into_iter().partition(|suspicion| suspicion.work.is_none());
+    async fn report_to(&self, sector: SectorId, kind: ReportKind, suspicions: Vec<Suspicion>) {
         let mut is_heard = true;
-        for batch in light.chunks(BATCH_MAX).chain(heavy.chunks(1)) {
+        for batch in suspicions.chunks(kind.max_suspicions()) {
             is_heard = is_heard && self.ask_sector(sector, SectorRequest::Report(batch.to_vec())).await.is_ok();
             if !is_heard {
                 batch.iter().for_each(|suspicion| self.arrival.suspect(suspicion.clone()));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mesh30k_api::journal::ChangeKind;
 use mesh30k_arrival::ArrivalHandle;
 use mesh30k_consensus::raft::GroupSet;
-use mesh30k_core::conflict::ContextWatch;
+use mesh30k_core::conflict::{ContextWatch, ReportKind};
 use mesh30k_ledger::types::{AgentId, Scope, SectorId};
 use mesh30k_ledger_service::LedgerHandle;
 use mesh30k_p2p::{AcceptError, Inbound, Inbox};
@@ -57,7 +57,8 @@ async fn run(hub: &ConflictHandle, inbox: &mut Inbox, stop: &CancellationToken) 
         () = stop.cancelled() => {}
         () = serve(hub, inbox) => {}
         () = every(PROBE_EVERY, || hub.probe()) => {}
-        () = every(LOOK_EVERY, || hub.report()) => {}
+        () = every(LOOK_EVERY, || hub.report(ReportKind::Batch)) => {}
+        () = every(LOOK_EVERY, || hub.report(ReportKind::Task)) => {}
         () = review(hub) => {}
         () = follow(hub) => {}
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_core::conflict::{Case, ConflictId, ConflictRecord, ResolveOrder, SignedTestimony, Suspicion};
+use mesh30k_core::conflict::{Case, ConflictId, ConflictRecord, ReportKind, ResolveOrder, SignedTestimony, Suspicion};
 use mesh30k_core::order::SignedOrder;
 use mesh30k_core::wire::Hlc;
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, SectorId};
@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, SectorId};
 /// Cases or records in one answer, at most: under 800 KiB.
 pub const PAGE_MAX: usize = 1_000;
 /// Suspicions in one report, and agents in one challenge, at most.
-pub(super) const BATCH_MAX: usize = 64;
+pub(super) const BATCH_MAX: usize = ReportKind::Batch.max_suspicions();
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Request {

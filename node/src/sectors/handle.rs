@@ -148,7 +148,7 @@ impl SectorHandle {
     pub fn quarantined(&self) -> BTreeSet<AgentId> {
         let copies = lock(&self.0.copies);
         let kept = copies.kept.iter().filter_map(|sector| copies.replicas.get(sector));
-        kept.flat_map(|replica| &replica.registry().quarantine().agents).copied().collect()
+        kept.flat_map(|replica| replica.registry().quarantined()).collect()
     }
 
     /// Of all sectors together, by their newest summaries.

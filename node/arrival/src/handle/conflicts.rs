@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh30k_api::harness::Fault;
-use mesh30k_core::conflict::Suspicion;
+use mesh30k_core::conflict::{ReportKind, Suspicion};
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentId, Hash};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId};
 
 use super::ArrivalHandle;
 use crate::harness::Harness;
@@ -19,9 +19,10 @@ impl ArrivalHandle {
         self.0.shared.suspect(suspicion);
     }
 
+    /// Those whose turn it is.
     #[must_use]
-    pub fn take_suspicions(&self) -> Vec<Suspicion> {
-        self.0.shared.take_suspicions()
+    pub fn take_suspicions(&self, kind: ReportKind, host_of: impl Fn(AgentId) -> Option<NodeId>) -> Vec<Suspicion> {
+        self.0.shared.outbox().take(kind, host_of)
     }
 
     /// These agents are to have no part in events; gives those who had none until now.

@@ -29,7 +29,7 @@ pub enum Skill {
 pub struct SkillError;
 
 impl Skill {
-    const ALL: [Self; 3] = [Self::Run, Self::Infer, Self::Review];
+    pub(crate) const ALL: [Self; 3] = [Self::Run, Self::Infer, Self::Review];
 
     /// The skill of an agent with these capabilities, if it is an attached one.
     #[must_use]

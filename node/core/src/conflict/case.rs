@@ -25,7 +25,20 @@ pub struct Case {
 }
 
 /// What was decided.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "ConflictVerdict")]
 pub enum Verdict {
@@ -92,6 +105,12 @@ impl From<SignedOrder<ResolveOrder>> for Resolution {
 }
 
 impl Case {
+    /// As it begins: with what the rules say.
+    pub(super) fn new(number: u64, conflict: Conflict) -> Self {
+        let decided = |(verdict, rule)| Resolution { at: conflict.at, verdict, by: Decider::Rule(rule) };
+        Self { number, resolution: conflict.ruling().map(decided), conflict }
+    }
+
     #[must_use]
     pub fn verdict(&self) -> Option<Verdict> {
         self.resolution.as_ref().map(|resolution| resolution.verdict)

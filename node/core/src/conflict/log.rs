@@ -8,13 +8,15 @@ use mesh30k_ledger::types::{AgentId, Hash};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Case, Conflict, Decider, Resolution, URGENT};
+use super::{Case, Conflict, Finding, Observation, Resolution, URGENT};
 use crate::lead::Fencing;
 
 /// The newest records that are kept. Of older ones only those stay whose case is not closed.
 pub const RECORDS_KEPT: u64 = 16_384;
-/// Conflicts that wait for a person, at most. With the records kept they fit a snapshot of the group.
+/// Conflicts that wait for a person, at most.
 pub const MAX_OPEN: u32 = 16_384;
+/// Those and the ones that hold an agent. With the records kept they fit a snapshot of the group, whatever a coordinator proposes.
+const MAX_UNCLOSED: usize = 32_768;
 
 /// A case as it was when it began or changed. Records are never edited.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -113,16 +115,17 @@ impl Quarantine {
 
 impl ConflictLog {
     /// Logs what the group ordered at `position`, each with what the rules say. Known ones are passed over, as are those that
-    /// find the queue full.
+    /// are too large or find no room.
     pub fn append(&mut self, position: Fencing, conflicts: Vec<Conflict>) {
-        for conflict in conflicts {
-            let decided = |(verdict, rule)| Resolution { at: conflict.at, verdict, by: Decider::Rule(rule) };
-            let resolution = conflict.ruling().map(decided);
-            let has_room = resolution.is_some() || self.counts.open < MAX_OPEN;
-            if has_room && self.known.insert(Hash::of(&encode(&conflict))) {
+        let mut unclosed = self.cases().filter(|case| !case.is_closed()).count();
+        for conflict in conflicts.into_iter().filter(|conflict| !conflict.observation.is_too_large()) {
+            let case = Case::new(self.last().saturating_add(1), conflict);
+            let is_full = unclosed >= MAX_UNCLOSED || case.is_open() && self.counts.open >= MAX_OPEN;
+            if (case.is_closed() || !is_full) && self.known.insert(Hash::of(&encode(&case.conflict))) {
                 self.counts.logged = self.counts.logged.saturating_add(1);
-                self.counts.open = self.counts.open.saturating_add(u32::from(resolution.is_none()));
-                self.push(Case { number: self.last().saturating_add(1), conflict, resolution });
+                self.counts.open = self.counts.open.saturating_add(u32::from(case.is_open()));
+                unclosed = unclosed.saturating_add(usize::from(!case.is_closed()));
+                self.push(case);
             }
         }
         self.settle(position);
@@ -147,6 +150,14 @@ impl ConflictLog {
     /// All that are kept, the oldest first.
     pub fn cases(&self) -> impl Iterator<Item = &Case> {
         self.newest.values().filter_map(|number| self.records.get(number)).map(|record| &record.case)
+    }
+
+    /// Whether a task was run again for this charge against this receipt, whatever its reporter said the output was.
+    #[must_use]
+    pub fn has_run(&self, observation: &Observation) -> bool {
+        let charge = |it: &Observation| it.receipt().map(|receipt| (it.kind(), receipt.report));
+        let mut run = self.cases().filter(|case| matches!(case.conflict.finding, Finding::Ran(_)));
+        charge(observation).is_some_and(|new| run.any(|case| charge(&case.conflict.observation) == Some(new)))
     }
 
     /// The unbroken end of the chain, as far as it comes after a record.

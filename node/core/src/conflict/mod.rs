@@ -24,6 +24,6 @@ pub use log::{
     BrokenChain, ConflictCounts, ConflictLog, ConflictRecord, MAX_OPEN, Quarantine, RECORDS_KEPT, verify_chain,
 };
 pub use observation::{MAX_SAID_BYTES, Observation, URGENT};
-pub use outbox::{MAX_WORK_BYTES, Outbox, Suspicion, Work};
+pub use outbox::{Outbox, ReportKind, Suspicion, Work};
 pub use rules::{Conflict, Finding, Rule};
 pub use testimony::{SignedTestimony, Testimony};

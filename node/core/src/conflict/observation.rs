@@ -67,6 +67,10 @@ impl Observation {
         !matches!(self, Self::Failure { .. } | Self::Paradox { .. })
     }
 
+    pub(super) const fn is_too_large(&self) -> bool {
+        matches!(self, Self::Digest { said, .. } if said.len() > MAX_SAID_BYTES)
+    }
+
     #[must_use]
     pub fn receipt(&self) -> Option<&TaskReceipt> {
         match self {

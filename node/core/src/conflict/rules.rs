@@ -79,6 +79,12 @@ impl Conflict {
         Some((if holds { Verdict::Upheld } else { Verdict::Dismissed }, rule))
     }
 
+    /// Of several, the operator is told of the gravest.
+    #[must_use]
+    pub fn gravity(&self) -> impl Ord + use<> {
+        (!matches!(self.ruling(), Some((Verdict::Dismissed, _))), self.observation.priority())
+    }
+
     /// Whether the rules quarantine its agent.
     #[must_use]
     pub fn convicts(&self) -> bool {

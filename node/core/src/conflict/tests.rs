@@ -1,10 +1,13 @@
 use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, PERIOD_MS, SectorId, TimeMs};
 use proptest::prelude::*;
 
 use super::*;
+use crate::attached::Skill;
+use crate::event::EventId;
 use crate::heartbeat::{AgentReport, BatchKind};
-use crate::lead::{Fencing, LEASE_US, LeaseGrant, SectorEntry, SectorNews, SectorState};
+use crate::lead::{Fencing, LEASE_US, LeaseGrant, MAX_SECTOR_SNAPSHOT_BYTES, SectorEntry, SectorNews, SectorState};
 use crate::registry::{AgentState, Registry};
 use crate::test_support::{batch, context, key, registration, report};
 use crate::time::MeshTimeUs;
@@ -27,6 +30,34 @@ fn accused(agent: u64, lies: Option<bool>) -> Conflict {
     Conflict { at: TimeMs(0), agent: AgentId(agent), reporter: NodeId(1), observation, finding }
 }
 
+/// Of agent 1, whose host has signed that `module` gives [`WRONG`].
+fn repeated(module: Hash, expected: Hash) -> Observation {
+    let report = TaskReport {
+        task: RIGHT,
+        part: 0,
+        module,
+        input: Hash::of(b""),
+        output: WRONG,
+        exit_code: 0,
+        fuel: 0,
+        wall_us: 0,
+        peak_memory_bytes: 0,
+        energy_mj: 0,
+        energy_method: EnergyMethod::ClassDefault,
+        intensity_mg_per_kwh: 0,
+        renewable_ppm: 0,
+        carbon_ug: 0,
+        host: NodeId(1),
+        agent: AgentId(1),
+    };
+    Observation::Repeat { receipt: Box::new(report.sign(&context(), &key(1), &key(2))), expected }
+}
+
+fn lost_context() -> Conflict {
+    let finding = Finding::Polled { answer: answer(1, false), poll: ContextPoll { agreeing: 2, differing: 1 } };
+    Conflict { observation: Observation::Context { expected: RIGHT, found: WRONG }, finding, ..accused(1, None) }
+}
+
 fn decided(number: u64, verdict: Verdict) -> Vec<(u64, Resolution)> {
     vec![(number, Resolution { at: TimeMs(0), verdict, by: Decider::Rule(Rule::Reload) })]
 }
@@ -43,8 +74,9 @@ fn offer(log: &mut ConflictLog, now_ms: u64, conflicts: impl IntoIterator<Item =
 fn slander_quarantines_nobody_has_a_budget_and_shields_no_liar() {
     let mut log = ConflictLog::default();
     assert_eq!(offer(&mut log, 0, (0..100).map(|agent| accused(agent, Some(false)))), REPORTER_BUDGET);
-    assert_eq!(offer(&mut log, 1, [accused(500, None)]), 0, "an election renews nothing");
-    let crowd = (1_000..11_000).map(|agent| Conflict { reporter: NodeId(agent), ..accused(agent, None) });
+    assert_eq!(offer(&mut log, 1, [accused(500, Some(false))]), 0, "an election renews nothing");
+
+    let crowd = (1_000..11_000).map(|agent| Conflict { reporter: NodeId(agent), ..accused(agent, Some(false)) });
     assert_eq!(offer(&mut log, 2, crowd), SECTOR_BUDGET - REPORTER_BUDGET);
     assert_eq!(log.counts().quarantined, 0);
     assert_eq!(offer(&mut log, 3, vec![accused(1, Some(true)); 9]), 1);
@@ -54,13 +86,80 @@ fn slander_quarantines_nobody_has_a_budget_and_shields_no_liar() {
 }
 
 #[test]
-fn who_loses_its_context_again_and_again_waits_for_a_person() {
-    let finding = Finding::Polled { answer: answer(1, false), poll: ContextPoll { agreeing: 2, differing: 1 } };
-    let lost =
-        Conflict { observation: Observation::Context { expected: RIGHT, found: WRONG }, finding, ..accused(1, None) };
+fn what_is_dismissed_hides_nothing_from_the_operator() {
+    let mut log = ConflictLog::default();
+    assert_eq!(offer(&mut log, 0, (0..40).map(|agent| accused(agent, Some(false)))), REPORTER_BUDGET);
+    assert_eq!(offer(&mut log, 1, vec![accused(1, None); 2]), 1);
+    let crowd = (1_000..11_000).map(|agent| Conflict { reporter: NodeId(agent), ..accused(agent, None) });
+    assert_eq!(offer(&mut log, 2, crowd), SECTOR_BUDGET - 1);
+    let observation = Observation::Paradox { cause: Hlc::default(), effect: Hlc::default() };
+    assert!(Conflict { observation, ..accused(1, Some(false)) }.gravity() < accused(1, None).gravity());
+}
+
+#[test]
+fn a_receipt_comes_before_a_person_once_and_is_atoned_for_once() {
+    let charge = |finding| [Conflict { observation: repeated(RIGHT, RIGHT), finding, ..accused(1, None) }];
+    for (verdicts, convictions) in [(&[Verdict::Dismissed][..], 1), (&[Verdict::Upheld, Verdict::Released][..], 0)] {
+        let mut log = ConflictLog::default();
+        assert_eq!(offer(&mut log, 0, charge(Finding::Nothing)), 1);
+        verdicts.iter().for_each(|verdict| log.resolve(AT, decided(1, *verdict)));
+        assert_eq!(offer(&mut log, PERIOD_MS, charge(Finding::Nothing)), 0);
+        assert_eq!(offer(&mut log, PERIOD_MS, charge(Finding::Ran(RIGHT))), convictions);
+        assert_eq!(log.has_run(&repeated(RIGHT, Hash::ZERO)), convictions == 1);
+    }
+}
+
+#[test]
+fn only_a_contradiction_of_the_agents_own_run_of_a_module_is_examined() {
+    let of = |agent, module, expected| Suspicion::new(AgentId(agent), repeated(module, expected));
+    let (module, work) = (Hash::of(b"wasm"), |input: &[u8]| Some(Work { module: b"wasm".into(), input: input.into() }));
+    assert!(Suspicion { work: work(b""), ..of(1, module, RIGHT) }.is_coherent());
+    let other_input = Suspicion { work: work(b"other"), ..of(1, module, RIGHT) };
+    for suspicion in [other_input, of(2, module, RIGHT), of(1, module, WRONG), of(1, Skill::Infer.module(), RIGHT)] {
+        assert!(!suspicion.is_coherent(), "{suspicion:?}");
+    }
+}
+
+#[test]
+fn the_largest_host_does_not_flush_a_days_log_by_losing_its_contexts() {
+    let (mut log, lost) = (ConflictLog::default(), lost_context());
+    for time in 0..=u64::from(MAX_RELOADS) {
+        offer(&mut log, time, (0..3_000).map(|agent| Conflict { agent: AgentId(agent), ..lost.clone() }));
+        let intake = Intake::new(&log, TimeMs(time));
+        let freed = log.cases().filter(|case| case.quarantines() && intake.may_reload(case.conflict.agent));
+        let releases = freed.flat_map(|case| decided(case.number, Verdict::Released)).collect();
+        log.resolve(AT, releases);
+    }
+    assert_eq!(log.chain(0).next().unwrap().number, 1);
+    offer(&mut log, 9, [Conflict { agent: AgentId(3_000), ..lost }]);
+    assert!(Intake::new(&log, TimeMs(9)).may_reload(AgentId(3_000)));
+}
+
+#[test]
+fn no_coordinator_makes_the_log_outgrow_a_snapshot() {
+    let (mut log, event) = (ConflictLog::default(), EventId::new(MeshTimeUs(0), &[0; 32]));
+    let observation = Observation::Digest { event, expected: RIGHT, said: "x".repeat(MAX_SAID_BYTES + 1) };
+    log.append(AT, vec![Conflict { observation, ..accused(1, None) }]);
+    assert_eq!(log.counts().logged, 0);
+    let false_receipt =
+        Conflict { observation: repeated(RIGHT, RIGHT), finding: Finding::Ran(RIGHT), ..accused(1, None) };
+    log.append(AT, (0..33_000).map(|agent| Conflict { agent: AgentId(agent), ..false_receipt.clone() }).collect());
+    assert_eq!(log.counts().quarantined, 32_768);
+    assert!(encode(&log).len() < MAX_SECTOR_SNAPSHOT_BYTES / 2);
+}
+
+#[test]
+fn a_coordinator_quarantines_nobody_of_another_sector() {
+    let mut registry = heard(&[RIGHT], 0);
+    registry.set_quarantine(Quarantine { since: AT, agents: [AgentId(1), AgentId(900)].into() });
+    assert!(registry.quarantined().eq([AgentId(1)]));
+}
+
+#[test]
+fn who_loses_its_context_again_and_again_is_not_freed() {
     let mut log = ConflictLog::default();
     for time in 0..=u64::from(MAX_RELOADS) {
-        assert_eq!(offer(&mut log, time, [lost.clone()]), 1);
+        assert_eq!(offer(&mut log, time, [lost_context()]), 1);
         assert_eq!(Intake::new(&log, TimeMs(time)).may_reload(AgentId(1)), time < MAX_RELOADS.into());
         log.resolve(AT, decided(2 * time + 1, Verdict::Released));
     }
@@ -150,7 +249,22 @@ fn an_outbox_is_bounded_and_one_liar_takes_one_place() {
     let (mut outbox, of) = (Outbox::default(), |agent| Suspicion::new(AgentId(agent), accused(0, None).observation));
     assert!((0..10_000).all(|_| outbox.push(of(0))));
     assert_eq!((1..10_000).filter(|agent| outbox.push(of(*agent))).count(), 4_095);
-    assert_eq!((outbox.take().len(), outbox.take().len()), (4_096, 0));
+    let first = outbox.take(ReportKind::Batch, |agent| Some(NodeId(agent.0 / 4_095)));
+    assert_eq!((first.len(), first[64].agent), (65, AgentId(4_095)), "a large host holds up no small one");
+    assert_eq!([(); 2].map(|()| outbox.take(ReportKind::Batch, |agent| Some(NodeId(agent.0))).len()), [4_031, 0]);
+}
+
+#[test]
+fn a_false_receipt_is_lost_neither_behind_a_probe_nor_for_the_size_of_its_task() {
+    let mut outbox = Outbox::default();
+    outbox.push(Suspicion::new(AgentId(0), accused(0, None).observation));
+    for agent in (0..20).map(AgentId) {
+        let work = Some(Work { module: vec![0; 512 << 10], input: Vec::new() });
+        assert!(outbox.push(Suspicion { agent, observation: repeated(RIGHT, RIGHT), work }));
+    }
+    let taken =
+        [ReportKind::Batch, ReportKind::Task].map(|kind| outbox.take(kind, |agent| Some(NodeId(agent.0))).len());
+    assert_eq!(taken, [5, 16]);
 }
 
 proptest! {

@@ -84,6 +84,11 @@ impl Registry {
         &self.quarantine
     }
 
+    /// Who is in quarantine. A coordinator can name any agent, and has a say over those of its sector only.
+    pub fn quarantined(&self) -> impl Iterator<Item = AgentId> {
+        self.quarantine.agents.iter().copied().filter(|agent| self.registrations.contains_key(agent))
+    }
+
     /// These agents are quarantined, whatever their hosts report. An older word changes nothing.
     pub fn set_quarantine(&mut self, quarantine: Quarantine) {
         if quarantine.since > self.quarantine.since {
