@@ -58,10 +58,12 @@ fn five_programs_answer_alone_and_are_revealed_together() {
 
     let report = revealed_together(&shell);
     a_changed_transcript_is_refused(&shell, &mesh.api(third), report.transcript);
-    let lamp = report.members.iter().find(|member| member.name == "lamp").unwrap().agent;
+    let [lamp, dan] =
+        ["lamp", "dan"].map(|name| report.members.iter().find(|member| member.name == name).unwrap().agent);
     an_effect_happens_at_t(&shell, lamp);
     strangers_ask_nobody(&shell, &mesh, lamp);
-    faults_are_named(&mut mesh, &shell, first, third);
+    a_liar_is_not_called(&mesh, third, dan);
+    faults_are_named(&mut mesh, &shell, first, third, dan);
 }
 
 fn attach(home: &Path, node: &ApiClient, name: &str, answer: &str) -> Background {
@@ -153,16 +155,25 @@ fn refusal(answer: Result<Value, ClientError>) -> Option<u16> {
     if let Err(ClientError::Refused(problem)) = answer { Some(problem.status) } else { None }
 }
 
-/// A program that fails, one that answers twice, and a node that is killed between the answer and T.
-fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32) {
+fn a_liar_is_not_called(mesh: &TestMesh, host: u32, liar: AgentId) {
+    crate::conflicts::quarantine(mesh, host, liar);
+    let request = CouncilRequest { question: "Who is left?".to_owned(), ..CouncilRequest::default() };
+    wait_until("its host calls all others", PATIENCE, || {
+        let agents = councils::plan(&mesh.api(host), &request).map_err(|error| error.to_string())?.agents;
+        if agents.len() == 4 && !agents.contains(&liar) { Ok(()) } else { Err(format!("{agents:?}")) }
+    });
+}
+
+/// A program that fails, one that answers twice, one in quarantine that is called by name, and a node that is killed between the answer and T.
+fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32, liar: AgentId) {
     let attached = shell.does(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
     let attached: AttachAnswer = serde_json::from_str(&attached).unwrap();
     let eve = ApiClient::new(mesh.api(convener).base()).with_token(&attached.token);
     let request =
         CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
-    let agents = wait_until("six programs are there", PATIENCE, || {
+    let agents = wait_until("five programs are free", PATIENCE, || {
         let agents = councils::plan(&eve, &request).map_err(|error| error.to_string())?.agents;
-        if agents.len() == 6 { Ok(agents) } else { Err(format!("{agents:?}")) }
+        if agents.len() == 5 { Ok([agents, vec![liar]].concat()) } else { Err(format!("{agents:?}")) }
     });
     let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request })
         .unwrap()
@@ -178,8 +189,13 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
     assert_eq!(sealed.groups, []);
     mesh.kill(doomed);
     let report = councils::wait(&eve, id).unwrap();
-    let states = [MemberState::Revealed, MemberState::Committed, MemberState::Absent(Absence::Failed)];
+    let states = [
+        MemberState::Revealed,
+        MemberState::Committed,
+        MemberState::Absent(Absence::Failed),
+        MemberState::Absent(Absence::Quarantined),
+    ];
     let counts = states.map(|state| report.members.iter().filter(|member| member.state == state).count());
-    assert_eq!(counts, [3, 2, 1], "{:?}", report.members);
+    assert_eq!(counts, [3, 1, 1, 1], "{:?}", report.members);
     assert_eq!((report.groups[1].answer.as_str(), &report.groups[1].agents[..]), ("first", &[attached.agent][..]));
 }

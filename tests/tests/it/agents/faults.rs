@@ -8,6 +8,7 @@ use mesh30k_api::client::tasks::{self, Module, TaskOrder};
 use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::work::Job;
 use mesh30k_core::attached::Skill;
+use mesh30k_core::conflict::Observation;
 use mesh30k_core::registry::EnergySource;
 use mesh30k_ledger::types::{AgentId, Uftns};
 use mesh30k_tests::cli::Shell;
@@ -97,6 +98,8 @@ pub(super) fn a_lost_task_goes_on_and_a_frozen_one_does_not(mesh: &TestMesh, she
     assert_eq!(done(&steady, &job, "frozen"), 409);
     let failure = format!("{:?}", task.join().unwrap());
     assert!(failure.contains("frozen: drill"), "{failure}");
+    let owned_up = crate::conflicts::wait_for(mesh, &[first], "upheld").case.conflict;
+    assert!(matches!(owned_up.observation, Observation::Failure { .. }), "{owned_up:?}");
 }
 
 pub(super) fn an_answer_is_read_only_when_paid_also_after_its_host_was_killed(mesh: &mut TestMesh) {

@@ -41,12 +41,7 @@ fn liars_are_quarantined_the_honest_are_not_and_no_conflict_is_lost() {
     set_fault(&mesh, 2, &[lost], Some(Fault::WrongContext));
     set_fault(&mesh, 4, &of(4), Some(Fault::Paradox));
 
-    wait_until("slander is dismissed", MINUTE, || {
-        let observation = Observation::Probe { expected: Hash::ZERO, found: Hash::of(b"slander") };
-        let slander = Plant::Suspicion { agents: vec![honest], observation };
-        mesh.numbers().into_iter().for_each(|number| plant(&mesh, number, &slander).unwrap());
-        find(&mesh, &[honest], "dismissed")
-    });
+    accuse(&mesh, honest, "dismissed");
     a_wrong_digest_is_kept_out(&mesh, honest, loud);
     false_outputs_are_not_handed_on(&mesh, &shell, honest, cheat, forger);
     wait_for(&mesh, &[probed], "quarantined");
@@ -65,6 +60,22 @@ fn liars_are_quarantined_the_honest_are_not_and_no_conflict_is_lost() {
     });
     flood::ten_thousand_outlive_every_voter(&mut mesh, &shell);
     wait_held(&mesh, &[probed, cheat, forger]);
+}
+
+/// Makes an agent of node `number` lie, and spares it the wait for the next probe.
+pub(crate) fn quarantine(mesh: &TestMesh, number: u32, agent: AgentId) {
+    set_fault(mesh, number, &[agent], Some(Fault::Lie));
+    accuse(mesh, agent, "quarantined");
+}
+
+/// Every node, and so its lead, says that an agent lied, until that has come to `state`.
+fn accuse(mesh: &TestMesh, agent: AgentId, state: &str) {
+    let observation = Observation::Probe { expected: Hash::ZERO, found: Hash::of(b"slander") };
+    let charge = Plant::Suspicion { agents: vec![agent], observation };
+    wait_until(&format!("a conflict of agent {agent} is {state}"), MINUTE, || {
+        mesh.numbers().into_iter().for_each(|number| plant(mesh, number, &charge).unwrap());
+        find(mesh, &[agent], state)
+    });
 }
 
 fn a_wrong_digest_is_kept_out(mesh: &TestMesh, honest: AgentId, liar: AgentId) {
@@ -95,6 +106,8 @@ fn false_outputs_are_not_handed_on(mesh: &TestMesh, shell: &Shell, honest: Agent
     let id = wait_for(mesh, &[forger], "open").id().to_string();
     let listed = shell.does("conflict list");
     assert!(listed.lines().any(|row| row.contains("urgent") && row.contains("hash does not fit")), "{listed}");
+    assert!(shell.does(&format!("conflict show {id}")).contains("only the reporter's word"));
+    assert!(!shell.does(&format!("conflict list --agent {honest}")).contains("nobody is in quarantine"));
     let stranger = shell.run(&["conflict", "resolve", &id, "uphold", "--reason", "spite", "--key", "alice"]);
     assert_eq!(stranger.code, Some(4), "{stranger:?}");
     shell.does(&format!("conflict resolve {id} uphold --reason seen"));
@@ -142,7 +155,7 @@ fn find(mesh: &TestMesh, agents: &[AgentId], state: &str) -> Result<ConflictRow,
 }
 
 #[track_caller]
-fn wait_for(mesh: &TestMesh, agents: &[AgentId], state: &str) -> ConflictRow {
+pub(crate) fn wait_for(mesh: &TestMesh, agents: &[AgentId], state: &str) -> ConflictRow {
     wait_until(&format!("a conflict of {agents:?} is {state}"), MINUTE, || find(mesh, agents, state))
 }
 

@@ -1,4 +1,5 @@
-//! One host in ten flaps and one agent in twenty lies, for `SOAK_MINUTES`.
+//! One host in ten flaps and one agent in twenty lies, for `SOAK_MINUTES`. With `SOAK_FLAPPER=lead` or `coordinator` the host is, round
+//! by round, one that has that office.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use mesh30k_tests::wait::{Stopwatch, wait_until};
 use super::{MINUTE, PACE, cases, held, machines, set_fault};
 
 const AGENTS: u32 = 300;
-const FLAPPER: u32 = 10;
+const NODES: u32 = 10;
 const FLAP_EVERY: Duration = Duration::from_secs(20);
 /// So often the liars are released and others begin: at another moment of the flapping each time.
 const ROUND: Duration = Duration::from_secs(67);
@@ -32,11 +33,11 @@ struct Arrivals {
 
 impl Arrivals {
     /// A cascade asks nothing, so it is the probes that have to find the liars.
-    fn add(&mut self, mesh: &TestMesh, honest: &BTreeSet<AgentId>) {
+    fn add(&mut self, mesh: &TestMesh, flapper: u32, honest: &BTreeSet<AgentId>) {
         (self.events, self.wanted) = (self.events + 1, self.wanted + honest.len());
         let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventOrder::cascade(Strategy::Hold), MINUTE);
         let Ok((started, _)) = ran.inspect_err(|error| eprintln!("no event: {error}")) else { return };
-        let nodes: Vec<_> = mesh.others(FLAPPER).into_iter().map(|number| mesh.api(number)).collect();
+        let nodes: Vec<_> = mesh.others(flapper).into_iter().map(|number| mesh.api(number)).collect();
         let mut rows = events::truth(&nodes, started.id).unwrap().unwrap();
         rows.retain(|row| honest.contains(&row.agent));
         rows.sort_by_key(|row| (row.agent, row.error_us));
@@ -54,30 +55,43 @@ impl Arrivals {
 #[ignore = "an hour on a quiet machine, or as told: `SOAK_MINUTES=5 make soak ARGS=conflicts::`"]
 fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
     let length = MINUTE * std::env::var("SOAK_MINUTES").map_or(60, |minutes| minutes.parse().unwrap());
-    let mut mesh = TestMesh::start(10, 4, AGENTS);
-    let flapper = mesh.status(FLAPPER).unwrap().node.unwrap();
-    let steady: BTreeSet<AgentId> =
-        machines(&mesh).iter().filter(|row| row.host != flapper).map(|row| row.agent).collect();
+    let mut mesh = TestMesh::start(NODES as usize, 4, AGENTS);
+    let agents = machines(&mesh);
+    let nodes: BTreeMap<_, _> =
+        (1..=NODES).map(|number| (mesh.status(number).unwrap().node.unwrap(), number)).collect();
+    let all_but = |numbers: &[u32]| -> BTreeSet<AgentId> {
+        agents.iter().filter(|row| !numbers.contains(&nodes[&row.host])).map(|row| row.agent).collect()
+    };
+    let (office, mut flapper) = (std::env::var("SOAK_FLAPPER").ok(), NODES);
     let (mut before, mut during) = (Arrivals::default(), Arrivals::default());
-    (0..15).for_each(|_| before.add(&mesh, &steady));
+    (0..15).for_each(|_| before.add(&mesh, flapper, &all_but(&[flapper])));
     let (begun, mut flapped, mut is_up) = (Stopwatch::start(), Stopwatch::start(), true);
     let (mut times, count) = (Vec::new(), AGENTS as usize / 20);
     for round in (0..).take_while(|_| begun.elapsed() < length) {
+        let last = flapper;
+        if let Some(office) = &office {
+            if !is_up {
+                mesh.restart(last);
+                mesh.wait_level(last, 1);
+            }
+            (flapper, is_up) = (holder(&mesh, office).unwrap_or(last), true);
+        }
+        let steady = all_but(&[last, flapper]);
         let spread = steady.iter().cycle().skip(round).step_by(steady.len() / count);
         let liars: Vec<AgentId> = spread.take(count).copied().collect();
         let honest = steady.iter().filter(|agent| !liars.contains(agent)).copied().collect();
-        mesh.others(FLAPPER).into_iter().for_each(|number| set_fault(&mesh, number, &liars, Some(Fault::Lie)));
+        mesh.others(flapper).into_iter().for_each(|number| set_fault(&mesh, number, &liars, Some(Fault::Lie)));
         let (lying, mut caught) = (Stopwatch::start(), BTreeMap::new());
         while lying.elapsed() < ROUND {
             if flapped.elapsed() >= FLAP_EVERY {
                 if is_up {
-                    mesh.kill(FLAPPER)
+                    mesh.kill(flapper)
                 } else {
-                    mesh.restart(FLAPPER)
+                    mesh.restart(flapper)
                 }
                 (flapped, is_up) = (Stopwatch::start(), !is_up);
             }
-            during.add(&mesh, &honest);
+            during.add(&mesh, flapper, &honest);
             for agent in held(&mesh, 1).unwrap_or_default() {
                 assert!(liars.contains(&agent), "agent {agent} is honest: {:?}", cases(&mesh));
                 caught.entry(agent).or_insert_with(|| lying.elapsed());
@@ -86,7 +100,7 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
         }
         assert!(caught.len() == count && caught.values().all(|after| *after <= MINUTE), "{liars:?}: {caught:?}");
         times.extend(caught.into_values());
-        release(&mesh, &liars);
+        release(&mesh, flapper, &liars);
         eprintln!("after {:.0?}: {:.2} % of {during:?}", begun.elapsed(), during.percent());
     }
     times.sort();
@@ -103,8 +117,20 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
     assert!(during.percent() >= 99.0, "{during:?}, and before {before:?}");
 }
 
-fn release(mesh: &TestMesh, liars: &[AgentId]) {
-    mesh.others(FLAPPER).into_iter().for_each(|number| set_fault(mesh, number, liars, None));
+/// Never node 1, which the test asks.
+fn holder(mesh: &TestMesh, office: &str) -> Option<u32> {
+    let holders = mesh.tree(1).unwrap().sectors.into_iter().flat_map(|sector| match office {
+        "coordinator" => vec![sector.coordinator],
+        "lead" => sector.clusters.iter().map(|cluster| cluster.lead).collect(),
+        other => panic!("SOAK_FLAPPER is `{other}`; it may be lead or coordinator"),
+    });
+    let holder = holders.flatten().map(|node| mesh.number_of(node)).find(|number| *number != 1);
+    eprintln!("the {office} that flaps now: {holder:?}");
+    holder
+}
+
+fn release(mesh: &TestMesh, flapper: u32, liars: &[AgentId]) {
+    mesh.others(flapper).into_iter().for_each(|number| set_fault(mesh, number, liars, None));
     let operator = mesh.wallet(OPERATOR, 1);
     wait_until("all are free", MINUTE, || {
         for row in cases(mesh)?.iter().filter(|row| row.case.quarantines()) {
