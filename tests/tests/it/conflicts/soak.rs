@@ -2,6 +2,7 @@
 //! by round, one that has that office.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use mesh30k_api::client::events::{self, EventOrder};
@@ -23,12 +24,16 @@ const FLAP_EVERY: Duration = Duration::from_secs(20);
 const ROUND: Duration = Duration::from_secs(67);
 
 /// Of honest agents on steady hosts, by true time.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Arrivals {
     events: u32,
     wanted: usize,
     released: usize,
     within_10ms: usize,
+    /// From each plan to its T: arriving is easy if T is put off.
+    lead_times_ms: Vec<i64>,
+    /// How many agents missed the window, in which event.
+    misses: Vec<(usize, u32)>,
 }
 
 impl Arrivals {
@@ -43,11 +48,29 @@ impl Arrivals {
         rows.sort_by_key(|row| (row.agent, row.error_us));
         rows.dedup_by_key(|row| row.agent);
         self.released += rows.len();
-        self.within_10ms += rows.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+        let within_10ms = rows.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+        self.within_10ms += within_10ms;
+        self.lead_times_ms.push((started.plan.at_us - started.plan.now_us) / 1_000);
+        self.lead_times_ms.sort_unstable();
+        self.misses.push((honest.len() - within_10ms, self.events));
+        self.misses.sort_unstable();
+    }
+
+    fn median_lead_time_ms(&self) -> i64 {
+        self.lead_times_ms.get(self.lead_times_ms.len() / 2).copied().unwrap_or(0)
     }
 
     fn percent(&self) -> f64 {
         100.0 * self.within_10ms as f64 / self.wanted as f64
+    }
+}
+
+impl fmt::Display for Arrivals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { events, wanted, released, .. } = self;
+        let worst: Vec<_> = self.misses.iter().rev().take(5).collect();
+        write!(f, "{:.2} % of {wanted} ({released} released) in {events} events; ", self.percent())?;
+        write!(f, "median lead time {} ms; worst (missed, event) {worst:?}", self.median_lead_time_ms())
     }
 }
 
@@ -65,6 +88,7 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
     let (office, mut flapper) = (std::env::var("SOAK_FLAPPER").ok(), NODES);
     let (mut before, mut during) = (Arrivals::default(), Arrivals::default());
     (0..15).for_each(|_| before.add(&mesh, flapper, &all_but(&[flapper])));
+    eprintln!("before: {before}; peak RSS {:?} MiB", peak_rss_mib(&mesh));
     let (begun, mut flapped, mut is_up) = (Stopwatch::start(), Stopwatch::start(), true);
     let (mut times, count) = (Vec::new(), AGENTS as usize / 20);
     for round in (0..).take_while(|_| begun.elapsed() < length) {
@@ -101,10 +125,10 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
         assert!(caught.len() == count && caught.values().all(|after| *after <= MINUTE), "{liars:?}: {caught:?}");
         times.extend(caught.into_values());
         release(&mesh, flapper, &liars);
-        eprintln!("after {:.0?}: {:.2} % of {during:?}", begun.elapsed(), during.percent());
+        eprintln!("after {:.0?}: {during}", begun.elapsed());
     }
     times.sort();
-    eprintln!("before: {:.2} % of {before:?}", before.percent());
+    eprintln!("at the end: peak RSS {:?} MiB", peak_rss_mib(&mesh));
     eprintln!(
         "{} liars were held after {:.1?} (median), {:.1?} at most",
         times.len(),
@@ -114,7 +138,12 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
     let logged = wait_until("a list", MINUTE, || cases(&mesh));
     let convicted = logged.iter().filter(|row| row.case.conflict.convicts()).count();
     assert!(convicted <= times.len(), "somebody was in quarantine between two looks: {logged:?}");
-    assert!(during.percent() >= 99.0, "{during:?}, and before {before:?}");
+    assert!(during.percent() >= 99.0, "{during}, and before {before}");
+    assert!(during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(), "{during}, and before {before}");
+}
+
+fn peak_rss_mib(mesh: &TestMesh) -> BTreeMap<u32, u64> {
+    (1..=NODES).filter_map(|number| Some((number, mesh.status(number).ok()?.peak_rss_kib >> 10))).collect()
 }
 
 /// Never node 1, which the test asks.
