@@ -15,7 +15,7 @@ use mesh30k_fuzz::files::ARCHIVE;
 use mesh30k_fuzz::operations::Step;
 use mesh30k_fuzz::wire::{ledger, sectors, tasks};
 use mesh30k_fuzz::world::CERTIFIED;
-use mesh30k_fuzz::{lanes, raft, scene, sign_log, snapshot, wire};
+use mesh30k_fuzz::{lanes, orders, raft, scene, sign_log, snapshot, wire};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::export::export;
 use mesh30k_ledger::finality::SignedHeader;
@@ -200,8 +200,15 @@ fn logs_and_frames() -> Vec<Input> {
         input("sign_log", "bodies", [&[1], bodies.as_slice()].concat()),
         input("lane_frame", "six-frames", lanes::sample()),
     ];
-    inputs.extend(raft::samples().into_iter().map(|(name, bytes)| input("raft_frame", name, bytes)));
-    inputs.extend(wire::event::samples().into_iter().map(|(name, bytes)| input("event_wire", name, bytes)));
+    for (target, samples) in [
+        ("raft_frame", raft::samples()),
+        ("event_wire", wire::event::samples()),
+        ("conflict_wire", wire::conflicts::samples()),
+        ("heal_wire", wire::heal::samples()),
+        ("operator_order", orders::samples()),
+    ] {
+        inputs.extend(samples.into_iter().map(|(name, bytes)| input(target, name, bytes)));
+    }
     inputs
 }
 

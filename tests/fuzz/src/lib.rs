@@ -22,6 +22,7 @@ pub mod group;
 pub mod lanes;
 pub mod objects;
 pub mod operations;
+pub mod orders;
 pub mod raft;
 pub mod sign_log;
 pub mod snapshot;

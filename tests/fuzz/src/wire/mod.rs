@@ -1,6 +1,8 @@
 //! What nodes say to each other, above Raft.
 
+pub mod conflicts;
 pub mod event;
+pub mod heal;
 #[allow(dead_code)]
 #[path = "../../../../node/ledger/src/wire.rs"]
 pub mod ledger;

@@ -1,0 +1,89 @@
+//! Probes, suspicions and conflict logs.
+
+#[allow(dead_code, unreachable_pub, clippy::all)]
+#[path = "../../../../node/src/conflicts/wire.rs"]
+mod wire;
+
+use mesh30k_core::conflict::{
+    Conflict, Decider, Finding, Intake, Observation, Outbox, Resolution, Rule, Suspicion, Testimony, Verdict,
+    verify_chain,
+};
+use mesh30k_core::lead::{Fencing, SectorEntry, SectorState};
+use mesh30k_core::wire::Hlc;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId, TimeMs};
+use wire::{Answer, ConflictError, Request, SectorRequest};
+
+use super::MAX_BYTES;
+use crate::common::key;
+use crate::strict::{choose, strict, through_json};
+use crate::world::CERTIFIED;
+
+const SECTOR: SectorId = SectorId(0);
+
+/// A request, an answer, or all that a coordinator proposes.
+pub fn conflict_wire(bytes: &[u8]) {
+    let Some((kind, bytes)) = choose(bytes, 3) else { return };
+    match kind {
+        0 => {
+            if let Some(Request::Sector(_, SectorRequest::Report(suspicions))) = strict(bytes, MAX_BYTES) {
+                let mut outbox = Outbox::default();
+                assert!(suspicions.into_iter().filter(Suspicion::is_coherent).all(|it| outbox.push(it)));
+            }
+        }
+        1 => match strict::<Result<Answer, ConflictError>>(bytes, MAX_BYTES) {
+            Some(Ok(Answer::Testimonies(all))) => {
+                let mut signed = all.iter().filter(|it| it.is_signed_by(&key(1).public(), &CERTIFIED.world.context));
+                assert!(signed.all(|it| it.testimony == testimony()), "nobody signed this: {all:?}");
+            }
+            Some(Ok(Answer::Chain(records))) => through_json(&records),
+            _ => {}
+        },
+        _ => drop(strict(bytes, MAX_BYTES).map(apply)),
+    }
+}
+
+/// Whatever was proposed, the chain holds, just those are held whom a case holds, and a snapshot gives the same log.
+fn apply(entries: Vec<SectorEntry>) -> SectorState {
+    let mut state = SectorState::new(SECTOR);
+    for (index, entry) in (1..).zip(entries) {
+        if matches!(entry, SectorEntry::Conflicts(_) | SectorEntry::Resolutions(_)) {
+            state.apply(Fencing::new(1, index), &entry.encode());
+        }
+    }
+    let log = state.conflicts();
+    assert_eq!(verify_chain(log.chain(0)), Ok(log.head()));
+    let held = log.cases().filter(|case| case.quarantines()).map(|case| case.conflict.agent);
+    assert_eq!(log.quarantine().agents, held.collect());
+    let mut intake = Intake::new(log, TimeMs(0));
+    assert!(log.cases().filter(|case| !case.is_closed()).all(|case| intake.admit(&case.conflict).is_err()));
+    assert_eq!(SectorState::restore(SECTOR, &state.snapshot()).expect("its own snapshot").conflicts(), log);
+    state
+}
+
+fn testimony() -> Testimony {
+    let (hash, stamp) = (Hash([1; 32]), Hlc::default());
+    Testimony { agent: AgentId(1), input: hash, digest: hash, context: hash, cause: stamp, effect: stamp }
+}
+
+/// Inputs to begin with.
+pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
+    let (agent, at, signed) = (AgentId(1), TimeMs(1), testimony().sign(&CERTIFIED.world.context, &key(1)));
+    let observation = Observation::Probe { expected: Hash([1; 32]), found: Hash([2; 32]) };
+    let report = Request::Sector(SECTOR, SectorRequest::Report(vec![Suspicion::new(agent, observation.clone())]));
+    let found = |finding| Conflict { at, agent, reporter: NodeId(2), observation: observation.clone(), finding };
+    let entries = vec![
+        SectorEntry::Conflicts(vec![found(Finding::Asked(signed)), found(Finding::Nothing)]),
+        SectorEntry::Resolutions(vec![(
+            1,
+            Resolution { at, verdict: Verdict::Released, by: Decider::Rule(Rule::Reload) },
+        )]),
+    ];
+    let answer = |answer| encode(&(1_u8, Ok::<Answer, ConflictError>(answer)));
+    vec![
+        ("report", encode(&(0_u8, report))),
+        ("testimony", answer(Answer::Testimonies(vec![signed]))),
+        ("entries", encode(&(2_u8, &entries))),
+        ("chain", answer(Answer::Chain(apply(entries).conflicts().chain(0).cloned().collect()))),
+    ]
+}

@@ -1,0 +1,47 @@
+//! Orders to heal, and the checkpoints from which that is done.
+
+#[allow(dead_code, unreachable_pub, clippy::all)]
+#[path = "../../../../node/src/checkpoints/wire.rs"]
+mod checkpoints;
+#[allow(dead_code, unreachable_pub, clippy::all)]
+#[path = "../../../../node/src/heal/wire.rs"]
+mod wire;
+
+use mesh30k_api::heal::{HealAction, HealOutcome, HealStep};
+use mesh30k_core::order::MAX_ORDER_BYTES;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::{AgentId, Hash, Scope};
+
+use super::MAX_BYTES;
+use crate::strict::{choose, stable_json, strict};
+
+/// A request or an answer on the lanes "heal" and "checkpoint".
+pub fn heal_wire(bytes: &[u8]) {
+    let Some((kind, bytes)) = choose(bytes, 4) else { return };
+    match kind {
+        0 => drop(strict::<wire::Request>(bytes, MAX_ORDER_BYTES)),
+        1 => {
+            // A host's steps go on to the operator as JSON.
+            if let Ok(steps) = postcard::from_bytes::<Vec<HealStep>>(bytes) {
+                let text = serde_json::to_vec(&steps).expect("they can be written");
+                assert!(stable_json::<Vec<HealStep>>(&text).is_some());
+            }
+        }
+        2 => drop(strict::<checkpoints::Request>(bytes, MAX_BYTES)),
+        _ => drop(strict::<Option<checkpoints::Sealed>>(bytes, MAX_BYTES)),
+    }
+}
+
+/// Inputs to begin with.
+pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
+    let agent = AgentId(1);
+    let steps = vec![HealStep::new(HealAction::Restart, Scope::Agent(agent), HealOutcome::Mended, "started")];
+    let sealed =
+        checkpoints::Sealed { agent, version: 2, nonce: [3; 24], ciphertext: vec![4; 20], checksum: Hash::ZERO };
+    vec![
+        ("order", encode(&(0_u8, wire::Request::Order(crate::orders::HEAL.clone())))),
+        ("steps", postcard::to_stdvec(&(1_u8, steps)).expect("they can be written")),
+        ("put", encode(&(2_u8, checkpoints::Request::Put(sealed.clone())))),
+        ("copy", encode(&(3_u8, Some(sealed)))),
+    ]
+}
