@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mesh30k_core::event::{ArrivalParams, Event, EventKind, SignedEvent, Strategy};
 use mesh30k_core::figures::EventOutcome;
-use mesh30k_core::health::HealthView;
+use mesh30k_core::health::{HealthView, Mode};
 use mesh30k_core::hosted::{Replay, ReplayedEnvironment};
 use mesh30k_core::lead::{Fencing, Lease, LeaseError, LeaseTable, Tenure};
 use mesh30k_core::time::TimeUs;
@@ -56,10 +56,10 @@ pub(super) fn cluster_of(agent: u64) -> ClusterId {
 }
 
 /// Leads: 0-0 by node 2, 0-1 by node 3, 1-0 by node 1. Coordinators: sector 0 by node 1, sector 1 by node 2.
-pub(super) struct FixedView(LeaseTable, Peers);
+pub(super) struct FixedView(LeaseTable, Peers, Arc<HealthView>);
 
 impl FixedView {
-    fn new(peers: Peers) -> Self {
+    fn new(peers: Peers, health: Arc<HealthView>) -> Self {
         let mut table = LeaseTable::new();
         for (agent, lead, index) in [(3, 2, 1), (1, 3, 2), (2, 1, 3)] {
             let lease = Lease {
@@ -72,7 +72,7 @@ impl FixedView {
             };
             table.follow(lease).unwrap();
         }
-        Self(table, peers)
+        Self(table, peers, health)
     }
 }
 
@@ -96,7 +96,7 @@ impl MeshView for FixedView {
     }
 
     fn health(&self) -> Arc<HealthView> {
-        Arc::default()
+        self.2.clone()
     }
 
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {
@@ -186,6 +186,7 @@ pub(super) struct Trio {
     pub(super) rules: Arc<Mutex<Rules>>,
     peers: Peers,
     roster: SharedRoster,
+    health: Arc<HealthView>,
     sent_down: Arc<AtomicU64>,
     metrics: Vec<Metrics>,
 }
@@ -204,6 +205,12 @@ fn replay() -> Arc<Replay> {
 
 impl Trio {
     pub(super) fn start() -> Self {
+        Self::in_mode(None)
+    }
+
+    pub(super) fn in_mode(mode: Option<Mode>) -> Self {
+        let mut health = HealthView::default();
+        health.mode = mode;
         let peers = Peers::default();
         let shared = SharedRoster::default();
         shared.store(roster());
@@ -213,7 +220,15 @@ impl Trio {
             anchor: NodeId(1),
         }));
         let metrics = (1..=NODES).map(|_| Metrics::new().unwrap()).collect();
-        let mut trio = Self { nodes: Vec::new(), rules, peers, roster: shared, sent_down: Arc::default(), metrics };
+        let mut trio = Self {
+            nodes: Vec::new(),
+            rules,
+            peers,
+            roster: shared,
+            health: Arc::new(health),
+            sent_down: Arc::default(),
+            metrics,
+        };
         trio.nodes = (1..).zip(&trio.metrics).map(|(node, metrics)| trio.start_node(node, metrics.clone())).collect();
         trio
     }
@@ -230,7 +245,7 @@ impl Trio {
             context: context(),
             key: Arc::new(move || Arc::new(host_key(node))),
             roster: self.roster.clone(),
-            view: Arc::new(FixedView::new(self.peers.clone())),
+            view: Arc::new(FixedView::new(self.peers.clone(), self.health.clone())),
             link: Box::new(DirectLink { me, peers: self.peers.clone(), sent_down: self.sent_down.clone() }),
             clock: ArrivalClock::new(|wall_us| Now { wall_us, mesh: TimeUs(wall_us), corrected_us: 0 }),
             rules: Arc::new(move || Ok(read.lock().unwrap().clone())),

@@ -5,6 +5,7 @@ use mesh30k_core::event::{
     AgentAnswer, AggregatedAck, AnswerBody, DownMessage, Event, EventId, EventKind, HostReply, InvalidEvent,
     LeadTimeReport, MAX_NAMED_AGENTS, MAX_RUNS, Prepare, Probe, Session, SignedEvent, Strategy, Tally, UpMessage,
 };
+use mesh30k_core::health::Mode;
 use mesh30k_core::lead::{Fencing, Rank, Tenure};
 use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::keys::SecretKey;
@@ -14,8 +15,9 @@ use mesh30k_runtime::clock::wall_us;
 
 use super::super::wire::{Bundled, ClusterLeadTimes, Message, Sealer};
 use super::super::*;
-use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, request, signed, unsigned};
+use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, operator, request, signed, unsigned};
 use super::until::holds_within;
+use mesh30k_api::councils::CouncilPlan;
 use mesh30k_api::events::PlanRequest;
 
 /// Starts bad events at node 1 and remembers how each should have been counted.
@@ -301,4 +303,17 @@ async fn children_that_answer_wrongly_are_counted_in_the_metrics() {
     let text = trio.metrics(2);
     let faults: Vec<&str> = text.lines().filter(|line| line.contains("lead_")).collect();
     panic!("{wanted:?} are not in {faults:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn councils_are_refused_from_the_severe_mode_on() {
+    let convene = async |mode| {
+        let (trio, lead_us) = (Trio::in_mode(Some(mode)), 30_000_000);
+        let plan =
+            CouncilPlan { convener: NodeId(1), agents: vec![AgentId(AGENTS)], at_us: wall_us() + lead_us, lead_us };
+        trio.nodes[0].convene(plan.event("Now?", &[0; 32]).sign(&context(), &operator())).await
+    };
+    convene(Mode::DegradedModerate).await.unwrap();
+    let refusal = convene(Mode::DegradedSevere).await.unwrap_err().to_string();
+    assert!(refusal.contains("mode degraded_severe") && refusal.contains("councils are refused"), "{refusal}");
 }
