@@ -144,6 +144,7 @@ impl MeshService {
     /// A peer's last connection is gone: the coordinators on this node need not wait for its silence.
     pub fn on_peer_down(&self, peer: &PeerId) {
         let Some(node) = self.handle.roster().node_of(peer) else { return };
+        tracing::info!(%node, "the connection to a node has ended");
         self.handle.departures.note(node);
         for (_, seat) in self.handle.sectors().seats() {
             seat.lock().coordinator.on_down(node);

@@ -10,8 +10,12 @@ use crate::output::{self, Lines};
 use crate::supervise;
 
 /// Crates that say far more at `info` than an operator wants; they begin at the level given here.
-const QUIET: [(&str, &str); 9] = [
+const QUIET: [(&str, &str); 12] = [
     ("openraft", "warn"),
+    // These warn of each message that a dead follower misses, many a second. The node says once that it is gone.
+    ("openraft::core::heartbeat", "error"),
+    ("openraft::engine::handler::replication_handler", "error"),
+    ("openraft::replication", "error"),
     ("libp2p", "warn"),
     ("libp2p_swarm", "warn"),
     ("libp2p_gossipsub", "error"),
@@ -114,6 +118,14 @@ mod tests {
         assert!(filter("info").contains("openraft=warn"));
         assert!(!filter("error").contains("openraft"), "error must not be raised to warn");
         assert!(!filter("debug").contains("openraft"));
+    }
+
+    #[test]
+    fn raft_does_not_warn_of_each_lost_heartbeat_but_of_the_rest() {
+        let _log = tracing_subscriber::fmt().with_env_filter(filter("info")).finish().set_default();
+        assert!(!tracing::enabled!(target: "openraft::core::heartbeat::worker", tracing::Level::WARN));
+        assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::WARN));
+        assert!(tracing::enabled!(target: "openraft::replication", tracing::Level::ERROR));
     }
 
     #[test]
