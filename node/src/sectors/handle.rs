@@ -354,9 +354,15 @@ impl SectorHandle {
     pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
         let Some(mut health) = health else { return };
         let roster = self.roster();
-        // What a coordinator makes up fills nobody's journal.
-        health.breakers.retain(|scope, _| !matches!(scope, Scope::Cluster(id) if !roster.clusters.contains_key(id)));
-        health.slow.retain(|agent| roster.agents.get(agent).is_some_and(|agent| agent.cluster.sector == sector));
+        let is_in_sector = |scope| match scope {
+            Scope::Global => false,
+            Scope::Sector(id) => id == sector,
+            Scope::Cluster(id) => id.sector == sector && roster.clusters.contains_key(&id),
+            Scope::Agent(id) => roster.agents.get(&id).is_some_and(|agent| agent.cluster.sector == sector),
+        };
+        health.confine(is_in_sector, |host| {
+            roster.nodes.get(&host).is_some_and(|node| node.record.sector == Some(sector))
+        });
         // Orders spread among coordinators, and from each to its own nodes: else all would call on the first that has one.
         let kept = self.kept();
         let is_orphan = kept.is_subset(&self.health().view().silent);

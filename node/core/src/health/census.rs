@@ -48,12 +48,6 @@ impl Census {
         if bonded_agents >= BONDED_MIN { bonded } else { serving }
     }
 
-    /// How many agents of a host count; none when it is no host of that sector.
-    #[must_use]
-    pub fn weight(&self, sector: SectorId, host: NodeId) -> Option<u32> {
-        self.0.get(&sector)?.get(&host).copied()
-    }
-
     /// The hosts of a sector that count, with their weights.
     pub fn hosts(&self, sector: SectorId) -> impl Iterator<Item = (NodeId, u32)> {
         let all = self.0.get(&sector).into_iter().flatten();

@@ -1,19 +1,20 @@
 //! One host in its coordinator's eyes: heard, suspected, confirmed down, flapping.
 
 use super::accrual::AccrualDetector;
+use super::damper::Damper;
 use crate::registry::HostHeartbeat;
 use crate::time::TimeUs;
 
 /// Nodes asked to try a host that does not answer: one more than must agree.
 pub const WITNESSES_ASKED: usize = 3;
 const WITNESSES_NEEDED: usize = 2;
-/// A host that stays silent is probed this often until it is confirmed down.
+/// A host that stays silent is probed this often until it is confirmed down,
 const PROBE_EVERY_US: i64 = 10_000_000;
+/// and this often afterwards: its lead may withhold the heartbeats that would clear it.
+const PROBE_DOWN_EVERY_US: i64 = 30_000_000;
 /// Who has gone so often, each time within a minute of the last, counts as absent in between as well.
 const FLAPS: u32 = 3;
 const FLAP_WITHIN_US: i64 = 60_000_000;
-/// A host fails anew only after five minutes without failing; until then it is the same failure.
-const STEADY_AFTER_US: i64 = 300_000_000;
 
 /// What came of probing a suspected host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,20 +49,16 @@ pub(super) struct HostMonitor {
     /// Who was gone before it was watched is no news for a breaker.
     was_live: bool,
     /// When the last probe of this silence began.
-    probed: Option<TimeUs>,
+    pub(super) probed: Option<TimeUs>,
     outcome: Option<ProbeOutcome>,
     /// When it last went, and how often in quick succession.
     flaps: (TimeUs, u32),
-    unsteady_until: TimeUs,
-    /// When the last failure began that counts for breakers.
-    pub(super) failed: Option<TimeUs>,
+    pub(super) outages: Damper,
     pub(super) is_down: bool,
-    /// Whether it has a share in the slowness of a cluster.
-    pub(super) is_slow: bool,
 }
 
 impl HostMonitor {
-    pub(super) const fn new(now: TimeUs, heartbeat: HostHeartbeat, is_down: bool, is_unsteady: bool) -> Self {
+    pub(super) fn new(now: TimeUs, heartbeat: HostHeartbeat, is_down: bool, is_unsteady: bool) -> Self {
         Self {
             detector: AccrualDetector::new(now),
             heartbeat,
@@ -69,10 +66,8 @@ impl HostMonitor {
             probed: None,
             outcome: None,
             flaps: (now, 0),
-            unsteady_until: now.plus_us(if is_unsteady { STEADY_AFTER_US } else { 0 }),
-            failed: None,
+            outages: Damper { began: None, last: is_unsteady.then_some(now) },
             is_down,
-            is_slow: false,
         }
     }
 
@@ -96,8 +91,9 @@ impl HostMonitor {
 
     /// Whether it is to be probed now; notes it if so.
     pub(super) fn begin_probe(&mut self, now: TimeUs) -> bool {
-        let is_suspected = !self.is_down && !self.heartbeat.left && self.detector.suspects(now);
-        let is_due = is_suspected && self.probed.is_none_or(|at| now.since_us(at) >= PROBE_EVERY_US);
+        let is_missed = self.is_down || !self.heartbeat.left && self.detector.suspects(now);
+        let every_us = if self.is_down { PROBE_DOWN_EVERY_US } else { PROBE_EVERY_US };
+        let is_due = is_missed && self.probed.is_none_or(|at| now.since_us(at) >= every_us);
         if is_due {
             self.probed = Some(now);
         }
@@ -106,22 +102,19 @@ impl HostMonitor {
 
     /// Whether the outcome is news. A heartbeat that came meanwhile weighs more than the probe.
     pub(super) fn on_probe(&mut self, now: TimeUs, outcome: ProbeOutcome) -> bool {
+        // Only its own answer clears it: one witness could say anything.
+        if self.is_down && outcome == ProbeOutcome::Answers {
+            (self.detector, self.is_down) = (AccrualDetector::new(now), false);
+        }
         let is_news = self.probed.is_some() && !self.is_down && self.outcome.replace(outcome) != Some(outcome);
         if is_news && outcome == ProbeOutcome::Down {
             self.is_down = true;
             self.count_flap(now);
             if self.was_live {
-                self.fail(now);
+                self.outages.on_failure(now, now);
             }
         }
         is_news
-    }
-
-    pub(super) fn set_slow(&mut self, now: TimeUs, is_slow: bool) {
-        if is_slow && !self.is_slow {
-            self.fail(now);
-        }
-        self.is_slow = is_slow;
     }
 
     pub(super) const fn is_up(&self, now: TimeUs) -> bool {
@@ -137,19 +130,8 @@ impl HostMonitor {
         self.flaps.1 >= FLAPS && now.since_us(self.flaps.0) < FLAP_WITHIN_US
     }
 
-    pub(super) fn is_unsteady(&self, now: TimeUs) -> bool {
-        now < self.unsteady_until
-    }
-
     fn count_flap(&mut self, now: TimeUs) {
         let (last, count) = self.flaps;
         self.flaps = (now, if now.since_us(last) < FLAP_WITHIN_US { count.saturating_add(1) } else { 1 });
-    }
-
-    fn fail(&mut self, now: TimeUs) {
-        if !self.is_unsteady(now) {
-            self.failed = Some(now);
-        }
-        self.unsteady_until = now.plus_us(STEADY_AFTER_US);
     }
 }

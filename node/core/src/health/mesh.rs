@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::{Scope, SectorId};
 
 use super::breaker::{Breaker, Symptoms};
+use super::damper::Damper;
 use super::mode::ModeSwitch;
 use super::{BreakerCause, BreakerState, Census, HealthRules, HealthView, OrderBook, SectorHealth};
 use crate::lead::summary_period_us;
@@ -16,6 +17,25 @@ const SILENT_AFTER_HALVES: i64 = 5;
 const FORMING_US: i64 = 30_000_000;
 /// Looks further apart than this mean that this node slept, or that its clock was set.
 const STALL_US: i64 = 5_000_000;
+/// A mesh is forming until its agents have not grown by a twentieth for 10 s: nobody keeps that up for long.
+const GROWTH_ONE_IN: u32 = 20;
+const GROWN_AFTER_US: i64 = 10_000_000;
+
+/// How many agents were there when their number last rose markedly.
+#[derive(Clone, Debug, Default)]
+struct Growth {
+    agents: u32,
+    at: TimeUs,
+}
+
+impl Growth {
+    fn has_ended(&mut self, now: TimeUs, agents: u32) -> bool {
+        if agents.saturating_sub(self.agents) > self.agents / GROWTH_ONE_IN || now < self.at {
+            *self = Self { agents, at: now };
+        }
+        now.since_us(self.at) >= GROWN_AFTER_US
+    }
+}
 
 #[derive(Clone, Debug)]
 struct Heard {
@@ -28,20 +48,18 @@ struct Heard {
 #[derive(Clone, Debug, Default)]
 pub struct MeshMonitor {
     sectors: BTreeMap<SectorId, Heard>,
+    growth: Growth,
     mode: ModeSwitch,
     breaker: Breaker,
+    /// When the breakers of sectors opened. Damped here, for a coordinator can name any time, as often as it likes.
+    openings: BTreeMap<SectorId, Damper>,
     awake_since: TimeUs,
     polled: TimeUs,
 }
 
 impl MeshMonitor {
-    /// Takes in the newest word of a sector's coordinator, which speaks for no breaker of another.
-    pub fn on_health(&mut self, now: TimeUs, sector: SectorId, mut health: SectorHealth) {
-        health.breakers.retain(|scope, _| match scope {
-            Scope::Sector(own) => *own == sector,
-            Scope::Cluster(cluster) => cluster.sector == sector,
-            Scope::Global | Scope::Agent(_) => false,
-        });
+    /// Takes in the newest word of a sector's coordinator, after [`SectorHealth::confine`].
+    pub fn on_health(&mut self, now: TimeUs, sector: SectorId, health: SectorHealth) {
         self.sectors.insert(sector, Heard { at: now, health: Some(health) });
     }
 
@@ -61,18 +79,22 @@ impl MeshMonitor {
         let (by_hand, has_second_operator) = (orders.open(now), rules.has_second_operator);
         let mut view = HealthView { by_hand, has_second_operator, ..HealthView::default() };
         let silent_us = (summary_period_us(rules.census.sectors().len()) / 2).saturating_mul(SILENT_AFTER_HALVES);
-        let mut is_known = true;
+        let (is_young, mut is_known) = (now.since_us(self.awake_since) < FORMING_US, true);
         for sector in rules.census.sectors() {
             let heard = self.sectors.entry(sector).or_insert(Heard { at: now, health: None });
             let age_us = now.since_us(heard.at);
             match &heard.health {
-                Some(health) => add(&mut view, &rules.census, sector, health, age_us > silent_us),
+                Some(health) => {
+                    is_known &= !is_young || health.unseen.is_empty();
+                    add(&mut view, &rules.census, sector, health, age_us > silent_us);
+                }
                 None if age_us <= silent_us.saturating_add(FORMING_US) => is_known = false,
                 None => add(&mut view, &rules.census, sector, &SectorHealth::default(), true),
             }
         }
-        if is_known || self.mode.is_set() {
-            view.mode = self.mode.poll(now, view.active, view.counted, now.since_us(self.awake_since) < FORMING_US);
+        let has_grown = self.growth.has_ended(now, view.active);
+        if is_known && has_grown || self.mode.is_set() {
+            view.mode = self.mode.poll(now, view.active, view.counted, is_young);
         }
         self.poll_breaker(now, &mut view, rules, orders);
         view
@@ -84,7 +106,9 @@ impl MeshMonitor {
             let status = view.breakers.get(&scope).filter(|status| status.state() == BreakerState::Open)?;
             // A sector of strangers or of one host says nothing of the mesh, and a lost one is the mode's matter.
             let counts = rules.census.hosts(sector).count() > 1 && !view.silent.contains(&sector);
-            (counts && !view.by_hand.contains_key(&scope)).then_some(status.since)
+            let opening = self.openings.entry(sector).or_default();
+            opening.on_failure(now, status.since);
+            opening.began.filter(|_| counts && !view.by_hand.contains_key(&scope))
         };
         let failures: Vec<TimeUs> = rules.census.sectors().filter_map(opened).collect();
         let (open, limit) = (failures.len(), rules.thresholds.open_sectors(rules.census.sectors().len()));
@@ -101,10 +125,12 @@ impl MeshMonitor {
 /// A coordinator says who is missing; what they weigh is taken from this node's own ledger.
 fn add(view: &mut HealthView, census: &Census, sector: SectorId, health: &SectorHealth, is_silent: bool) {
     view.breakers.extend(&health.breakers);
-    view.down.extend(health.down.iter().filter(|host| census.weight(sector, **host).is_some()));
+    view.down.extend(&health.down);
     view.slow.extend((!health.slow.is_empty()).then(|| (sector, health.slow.clone())));
     view.silent.extend(is_silent.then_some(sector));
-    if view.by_hand.contains_key(&Scope::Sector(sector)) {
+    // A sector is taken out for the sake of the rest, if there is a rest.
+    let is_out = |sector| view.by_hand.contains_key(&Scope::Sector(sector));
+    if is_out(sector) && !census.sectors().all(is_out) {
         return;
     }
     for (host, agents) in census.hosts(sector).filter(|(host, _)| !health.unseen.contains(host)) {

@@ -7,6 +7,7 @@
 mod accrual;
 mod breaker;
 mod census;
+mod damper;
 mod host;
 mod mesh;
 mod mode;

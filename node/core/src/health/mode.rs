@@ -124,9 +124,13 @@ impl ModeSwitch {
 
     /// While the mesh `is_young`, who is missing may only be late: then there is the full mode or none.
     pub(super) fn poll(&mut self, now: TimeUs, active: u32, counted: u32, is_young: bool) -> Option<Mode> {
+        if counted == 0 {
+            *self = Self::default();
+            return None;
+        }
         let plain = Mode::of(active, counted, 0);
         let Some(mode) = self.mode else {
-            self.mode = (counted > 0 && (plain == Mode::Full || !is_young)).then_some(plain);
+            self.mode = (plain == Mode::Full || !is_young).then_some(plain);
             return self.mode;
         };
         let called = mode.max(plain).min(Mode::of(active, counted, HYSTERESIS_PERCENT));

@@ -6,6 +6,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ClusterId, Hash, NodeId, Scope};
 
 use super::breaker::{Breaker, Symptoms};
+use super::damper::Damper;
 use super::host::HostMonitor;
 use super::slowness::Slowness;
 use super::{BreakerCause, BreakerStatus, HealthRules, OrderBook, ProbeOutcome};
@@ -36,7 +37,7 @@ pub struct SectorHealth {
     pub absent: BTreeSet<NodeId>,
     /// Hosts that witnesses do not reach either.
     pub down: BTreeSet<NodeId>,
-    /// Hosts that failed lately, and whose next failure is no new one.
+    /// Hosts that were down lately, and whose next outage is no new failure.
     pub unsteady: BTreeSet<NodeId>,
     pub slow: BTreeSet<AgentId>,
     /// Those of the sector and its clusters that are not closed, or not for long.
@@ -46,6 +47,16 @@ pub struct SectorHealth {
 }
 
 impl SectorHealth {
+    /// Drops what a coordinator made up or has no say in, which bounds its word by the size of its sector.
+    pub fn confine(&mut self, is_in_sector: impl Fn(Scope) -> bool, is_host: impl Fn(NodeId) -> bool) {
+        let Self { unseen, absent, down, unsteady, slow, breakers, orders: _ } = self;
+        for hosts in [unseen, absent, down, unsteady] {
+            hosts.retain(|host| is_host(*host));
+        }
+        slow.retain(|agent| is_in_sector(Scope::Agent(*agent)));
+        breakers.retain(|scope, _| !matches!(scope, Scope::Agent(_)) && is_in_sector(*scope));
+    }
+
     /// Whether it differs from what was `told` in what can't wait for the next summary.
     #[must_use]
     pub fn is_news(&self, told: &Self) -> bool {
@@ -59,6 +70,8 @@ impl SectorHealth {
 pub struct SectorMonitor {
     hosts: BTreeMap<NodeId, HostMonitor>,
     agents: BTreeMap<AgentId, Slowness>,
+    /// Hosts with a share in the slowness of a cluster. Its lead measures that and may lie, so it counts for no other breaker.
+    slow_hosts: BTreeMap<(Scope, NodeId), Damper>,
     sampled: TimeUs,
     /// The group's newest position, and since when it is known.
     committed: (Fencing, TimeUs),
@@ -76,15 +89,18 @@ impl SectorMonitor {
         Self {
             hosts: hosts.collect(),
             agents: BTreeMap::new(),
+            slow_hosts: BTreeMap::new(),
             sampled: now,
             committed: (view.version(), now),
             breakers: breakers.collect(),
         }
     }
 
-    /// At most `room` suspected hosts, which the caller is to probe now.
+    /// At most `room` hosts that the caller is to probe now: the suspected, and one that is down, so that the dead crowd out nobody.
     pub fn begin_probes(&mut self, now: TimeUs, room: usize) -> Vec<NodeId> {
-        self.hosts.iter_mut().filter_map(|(id, host)| host.begin_probe(now).then_some(*id)).take(room).collect()
+        let (down, others): (Vec<_>, Vec<_>) = self.hosts.iter_mut().partition(|(_, host)| host.is_down);
+        let in_turn = others.into_iter().chain(down.into_iter().min_by_key(|(_, host)| host.probed));
+        in_turn.filter_map(|(id, host)| host.begin_probe(now).then_some(*id)).take(room).collect()
     }
 
     /// Takes in what came of a probe; false when that is no news.
@@ -116,7 +132,7 @@ impl SectorMonitor {
             unseen: counted.iter().copied().filter(|host| !self.hosts.contains_key(host)).collect(),
             absent: &counted & &self.hosts_that(|host| !is_there(host) || host.is_flapping(now)),
             down: self.hosts_that(|host| host.is_down),
-            unsteady: &counted & &self.hosts_that(|host| host.is_unsteady(now)),
+            unsteady: &counted & &self.hosts_that(|host| host.outages.is_unsteady(now)),
             slow: slow.map(|(id, _)| *id).take(SLOW_NAMED_MAX).collect(),
             breakers: self
                 .breakers
@@ -149,9 +165,12 @@ impl SectorMonitor {
                 self.agents.insert(record.agent, agent);
             }
         }
-        let failing: BTreeSet<NodeId> =
-            slow.into_values().filter(|hosts| hosts.len() >= SLOW_IN_CLUSTER).flatten().collect();
-        self.hosts.iter_mut().for_each(|(id, host)| host.set_slow(now, failing.contains(id)));
+        self.slow_hosts.retain(|_, damper| damper.is_unsteady(now));
+        for (cluster, hosts) in slow.into_iter().filter(|(_, hosts)| hosts.len() >= SLOW_IN_CLUSTER) {
+            for host in hosts {
+                self.slow_hosts.entry((Scope::Cluster(cluster), host)).or_default().on_failure(now, now);
+            }
+        }
     }
 
     fn poll_breakers(
@@ -172,8 +191,10 @@ impl SectorMonitor {
             for (id, host) in hosts.iter().filter_map(|id| self.hosts.get_key_value(id)) {
                 symptoms.answers |= host.is_up(now);
                 if counted.contains(id) {
-                    symptoms.failures.extend(host.failed);
-                    symptoms.is_ailing |= host.is_unsteady(now) && (host.is_down || host.is_slow);
+                    let slow = self.slow_hosts.get(&(scope, *id)).copied().unwrap_or_default();
+                    symptoms.failures.extend(host.outages.began.max(slow.began));
+                    symptoms.is_ailing |=
+                        host.is_down && host.outages.is_unsteady(now) || slow.last == Some(self.sampled);
                 }
             }
             let is_sector = matches!(scope, Scope::Sector(_));

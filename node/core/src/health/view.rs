@@ -23,7 +23,7 @@ pub enum Restricted {
 /// The health of the mesh as one node sees it at one moment. The default restricts nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HealthView {
-    /// None while the mesh forms.
+    /// None while the mesh forms, or no agent counts.
     pub mode: Option<Mode>,
     /// Agents that count for the mode.
     pub counted: u32,

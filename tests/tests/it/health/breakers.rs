@@ -34,7 +34,9 @@ fn a_breaker_opened_by_hand_bars_events_and_tasks_and_outlives_a_restart_of_all(
 
     shell.does("breaker close cluster:0-0 --reason over");
     is_refused("sign it anew", || give(&open));
+    net.sees("all are counted", |seen| seen.counted == 12);
     shell.does("breaker open sector:0 --reason rewiring");
+    assert_eq!(api.health().unwrap().counted, 12, "the only sector counts still");
     let is_only_the_sector =
         |seen: &super::HealthReport| matches!(&seen.breakers[..], [one] if one.reason == "rewiring");
     net.sees("both orders have spread", is_only_the_sector);
@@ -52,7 +54,7 @@ fn a_breaker_opened_by_hand_bars_events_and_tasks_and_outlives_a_restart_of_all(
 /// Two of five hosts, where a cluster's breaker bears one failure.
 fn two_hosts_die() -> Grown {
     let mut net = Grown::start(6, &[2, 2], &[(Parameter::ClusterSize, 6), (Parameter::BreakerCluster, 1)]);
-    net.sees("all are there", |seen| (seen.mode, seen.active) == (Some(Mode::Full), 10));
+    net.sees("all are there", |seen| (seen.active, seen.counted) == (10, 10));
     net.keep(0);
     let killed = Stopwatch::start();
     net.sees("both are down", |seen| seen.down.len() == 2);

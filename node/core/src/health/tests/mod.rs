@@ -4,7 +4,7 @@ use mesh30k_ledger::features::topology::Service;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId, TimeMs, Uftns};
 use proptest::prelude::*;
 
-use self::world::Fate::{BadLink, Dead, Muted, Slow, Up};
+use self::world::Fate::{BadLink, Dead, Deaf, Muted, Slow, Up};
 use self::world::{HOSTS, World, cluster_of, standing};
 use super::BreakerCause::{Cascade, Failures, OpenSectors, ProbePassed, Recovered, Reset, TrialFailed, TrialPassed};
 use super::Mode::{DegradedLight, DegradedModerate, DegradedSevere, Emergency, Full};
@@ -61,6 +61,15 @@ fn a_bad_link_kills_nobody_and_nor_does_a_prober_that_is_cut_off() {
         assert_eq!(ProbeOutcome::of_witnesses(reached, possible), ProbeOutcome::Unconfirmed);
     }
     assert_eq!(ProbeOutcome::of_witnesses(&[false], 1), ProbeOutcome::Down);
+}
+
+#[test]
+fn a_link_that_carries_only_a_hosts_heartbeats_or_only_its_answers_changes_nothing() {
+    let mut world = World::formed();
+    for fate in [Deaf, Muted] {
+        world.run(60, fate, |host| host < HOSTS);
+        assert_eq!((world.view.active, world.view.down.len(), world.modes.len(), world.breakers.len()), (600, 0, 0, 0));
+    }
 }
 
 #[test]
@@ -146,10 +155,73 @@ fn strangers_force_no_mode_and_open_no_breaker() {
     let (now, open) = (world.now(), BreakerStatus { cause: Cascade, since: world.now() });
     let breakers = (0..6).map(|id| Scope::Sector(SectorId(id))).chain([Scope::Global]).map(|scope| (scope, open));
     let all = || (0..600).map(NodeId).collect();
-    let lie = SectorHealth { absent: all(), down: all(), breakers: breakers.collect(), ..SectorHealth::default() };
-    (0..5).for_each(|sector| world.mesh.on_health(now, SectorId(sector), lie.clone()));
+    let (slow, breakers) = ((0..600).map(AgentId).collect(), breakers.collect());
+    let lie = SectorHealth { unseen: all(), absent: all(), down: all(), unsteady: all(), slow, breakers, orders: None };
+    for sector in (0..5).map(SectorId) {
+        let mut kept = lie.clone();
+        kept.confine(|scope| scope == Scope::Sector(sector), |host| cluster_of(host.0).sector == sector);
+        assert_eq!([kept.unseen.len(), kept.absent.len(), kept.unsteady.len(), kept.slow.len()], [100, 100, 100, 0]);
+        world.mesh.on_health(now, sector, kept);
+    }
     let view = world.mesh.poll(now, &world.rules, &world.orders);
     assert_eq!((view.active, view.down.len(), view.route(Scope::Sector(SectorId(5)), 1)), (10, 590, Ok(())));
+}
+
+#[test]
+fn a_lead_that_stages_a_cascade_of_slowness_isolates_its_own_cluster_only() {
+    let mut world = World::formed();
+    for (seconds, slow) in [(10, 3), (10, 9), (30, 30)] {
+        world.run(seconds, Slow, |host| host < slow);
+    }
+    assert_eq!(world.breakers, [(CLUSTER, Failures(9))]);
+}
+
+#[test]
+fn hosts_that_are_back_are_cleared_by_their_own_answer_though_their_lead_withholds_heartbeats() {
+    let mut world = World::formed();
+    for (fate, down) in [(Dead, 5), (BadLink, 5), (Muted, 0), (Dead, 5)] {
+        world.run(40, fate, |host| host < 5);
+        assert_eq!((world.view.down.len(), world.view.active as usize), (down, 600 - down));
+    }
+}
+
+#[test]
+fn coordinators_that_say_again_and_again_that_their_breakers_opened_stop_the_mesh_once() {
+    for ahead_us in [0, 3_600_000_000] {
+        let mut world = World::formed();
+        world.cut_off = [0, 1].into();
+        for _ in 0..150 {
+            let open = BreakerStatus { cause: Cascade, since: world.now().plus_us(ahead_us) };
+            for sector in [0, 1].map(SectorId) {
+                let lie = SectorHealth { breakers: [(Scope::Sector(sector), open)].into(), ..SectorHealth::default() };
+                world.mesh.on_health(world.now(), sector, lie);
+            }
+            world.run(1, Up, |_| true);
+        }
+        assert_eq!(world.causes(Scope::Global), [OpenSectors(2), ProbePassed, TrialPassed]);
+    }
+}
+
+#[test]
+fn a_mesh_has_no_mode_while_hosts_are_awaited_or_keep_coming() {
+    let mut world = World::unheard();
+    for (seconds, heard) in [(25, 75), (8, 150), (8, 300), (8, 590)] {
+        world.run(seconds, Dead, |host| host >= heard);
+        assert_eq!((world.view.mode, u64::from(world.view.active)), (None, heard));
+    }
+    world.run(8, Dead, |host| host >= 595);
+    assert_eq!(world.modes, [Full]);
+}
+
+#[test]
+fn no_mode_is_named_for_no_agents() {
+    let mut world = World::formed();
+    (0..6).for_each(|sector| by_hand(&mut world, Scope::Sector(SectorId(sector)), 60_000));
+    world.run(1, Up, |_| true);
+    assert_eq!((world.view.mode, world.view.active, world.view.counted), (Some(Full), 600, 600));
+    world.rules.census = Census::default();
+    world.run(1, Up, |_| true);
+    assert_eq!(world.view.mode, None);
 }
 
 #[test]

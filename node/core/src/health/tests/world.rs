@@ -41,6 +41,8 @@ pub(super) enum Fate {
     BadLink,
     /// Its lead drops its heartbeats.
     Muted,
+    /// Its heartbeats arrive, and nothing reaches it.
+    Deaf,
     Dead,
 }
 
@@ -60,6 +62,14 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn formed() -> Self {
+        let mut world = Self::unheard();
+        world.run(60, Fate::Up, |_| true);
+        assert_eq!(std::mem::take(&mut world.modes), [Mode::Full]);
+        world
+    }
+
+    /// All hosts are on the ledger, and none has sent a heartbeat.
+    pub(super) fn unheard() -> Self {
         let sector = |sector| {
             let mut registry = Registry::new(SectorId(sector as u32));
             let seat =
@@ -68,7 +78,7 @@ impl World {
             let monitor = SectorMonitor::resume(TimeUs(0), registry.view(), &SectorHealth::default());
             (registry, monitor)
         };
-        let mut world = Self {
+        Self {
             second: 1_000_000,
             sectors: (0..SECTORS).map(sector).collect(),
             mesh: MeshMonitor::default(),
@@ -82,10 +92,7 @@ impl World {
             view: HealthView::default(),
             modes: Vec::new(),
             breakers: Vec::new(),
-        };
-        world.run(60, Fate::Up, |_| true);
-        assert_eq!(std::mem::take(&mut world.modes), [Mode::Full]);
-        world
+        }
     }
 
     pub(super) fn now(&self) -> TimeUs {
@@ -115,7 +122,7 @@ impl World {
     fn live(&mut self, sector: u64, fate: impl Fn(u64) -> Fate) {
         let (now, second) = (self.now(), self.second);
         let (registry, monitor) = &mut self.sectors[sector as usize];
-        let beats = |host: &u64| host % 5 == second % 5 && matches!(fate(*host), Fate::Up | Fate::Slow);
+        let beats = |host: &u64| host % 5 == second % 5 && matches!(fate(*host), Fate::Up | Fate::Slow | Fate::Deaf);
         let batches = (sector * HOSTS..(sector + 1) * HOSTS).filter(beats).map(|host| {
             let reports = vec![report(host, if fate(host) == Fate::Slow { 300_000 } else { 100_000 })];
             let batch = batch(host, second, BatchKind::Full, now, reports);
@@ -125,7 +132,7 @@ impl World {
         for host in monitor.begin_probes(now, 32) {
             let outcome = match fate(host.0) {
                 Fate::Muted => ProbeOutcome::Answers,
-                fate => ProbeOutcome::of_witnesses(&[false, fate != Fate::Dead], 3),
+                fate => ProbeOutcome::of_witnesses(&[false, !matches!(fate, Fate::Dead | Fate::Deaf)], 3),
             };
             monitor.on_probe(now, host, outcome);
         }
