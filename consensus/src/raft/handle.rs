@@ -10,6 +10,7 @@ use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::impls::EmptyNode;
+use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use openraft::{ChangeMembers, Instant as _, Raft};
 
@@ -219,6 +220,20 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// [`GroupError::Stopped`].
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), GroupError> {
         self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
+    }
+
+    /// If this member follows `gone`, it honours its lease no more in this term: it stands after the bare election timeout, and lets
+    /// others stand. A leader that it hears again stays, and so does one that a majority still follows.
+    pub async fn revoke_lease(&self, gone: MemberId) {
+        let (leader, vote) = {
+            let receiver = self.raft.server_metrics();
+            let metrics = receiver.borrow_watched();
+            (metrics.current_leader, metrics.vote)
+        };
+        if leader == Some(gone) && gone != self.config.me {
+            // To whoever is not its target, a transfer means just that. A group that has stopped has no lease.
+            self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, gone, None)).await.ok();
+        }
     }
 
     /// Hands leadership on if this node has it, and returns once another leads: to the voter that is furthest along among those

@@ -48,6 +48,8 @@ pub(super) struct Voter {
     group: Group<RaftRuntime>,
     proposals: Arc<Semaphore>,
     announce: Option<Announce>,
+    /// The leader, if it was connected at the last look.
+    connected_leader: Option<u64>,
     /// One change of members at a time.
     changing: Arc<Semaphore>,
 }
@@ -94,6 +96,7 @@ pub(super) async fn start(
         group,
         proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
         announce: None,
+        connected_leader: None,
         changing: Arc::new(Semaphore::new(1)),
     };
     supervise::spawn_vital("sector-voter", voter.run(stop));
@@ -110,6 +113,7 @@ impl Voter {
     async fn run(mut self, stop: CancellationToken) {
         let mut leadership = self.group.watch();
         loop {
+            self.watch_leader().await;
             self.look();
             let until = self.until_due();
             tokio::select! {
@@ -124,6 +128,14 @@ impl Voter {
                 () = self.seat.changed() => {}
                 () = until => {}
             }
+        }
+    }
+
+    /// A broken connection tells of a crash two seconds before the leader's lease would.
+    async fn watch_leader(&mut self) {
+        let connected = self.group.leadership().leader.filter(|leader| self.hub.post().reaches(NodeId(*leader)));
+        if let (Some(gone), None) = (std::mem::replace(&mut self.connected_leader, connected), connected) {
+            self.group.revoke_lease(gone).await;
         }
     }
 

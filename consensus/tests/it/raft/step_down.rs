@@ -111,3 +111,24 @@ fn with_nobody_left_it_stops_after_the_bound() {
         assert!(wait_ms == 0 || took <= 10, "seed {seed}: {took} ms");
     }
 }
+
+/// By the median, for now and then a vote is split.
+#[test]
+fn a_revoked_lease_deposes_no_living_leader_and_a_dead_one_sooner() {
+    let gap_ms = async |seed| {
+        let (mut cluster, leader) = group_of(seed, 3).await;
+        let term = cluster.group(leader).unwrap().term();
+        for member in &cluster.all {
+            cluster.group(*member).unwrap().revoke_lease(leader).await;
+        }
+        SimRuntime::sleep(Duration::from_secs(5)).await;
+        assert!(cluster.all.iter().all(|member| cluster.group(*member).unwrap().term() == term), "seed {seed}");
+        cluster.crash(leader).await;
+        let from = now_ms();
+        wait_for_leader(&cluster, leader).await;
+        now_ms() - from
+    };
+    let mut gaps: Vec<u64> = SEEDS.map(|seed| SimRuntime::with_seed(seed).block_on(gap_ms(seed))).collect();
+    gaps.sort_unstable();
+    assert!(gaps[gaps.len() / 2] <= 700, "{gaps:?} ms without a leader");
+}

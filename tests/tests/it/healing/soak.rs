@@ -105,7 +105,7 @@ fn buy(wallet: &Wallet, is_over: &AtomicBool) -> (u32, u32) {
 }
 
 impl Soak {
-    /// Until the agent answers with its state; a coordinator is known; else until the T of an event that misses nobody.
+    /// Until the agent answers with its state; else until the T of an event that misses nobody.
     fn kill(&mut self, victim: Victim, turn: usize) -> Duration {
         let (sector, nodes) = wait_until("there is a victim", WAIT_MAX, || self.choose(victim, turn));
         until_whole(&self.operator, &sector);
@@ -147,11 +147,11 @@ impl Soak {
         let gone = self.agents.iter().filter(is_gone).count() as u64;
         let lost: Vec<u64> = reports.iter().map(|report| report.transit).collect();
         let said = format!("{victim:?} {numbers:?} with {gone} agents: events lost {lost:?}, whole after {whole:.1?}");
-        eprintln!("{said}");
+        eprintln!("{said}, office filled after {elected:.1?}");
         self.events += lost.len();
         self.breaches.extend(lost.iter().filter(|lost| **lost > gone).map(|_| said.clone()));
         numbers.iter().for_each(|number| self.mesh.wait_level(*number, self.desk));
-        if victim == Victim::Coordinator { elected } else { whole }
+        whole
     }
 
     /// The sectors take turns.
