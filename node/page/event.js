@@ -66,7 +66,7 @@ function headline(event) {
   const rest = [
     event.conflict ? `${plural(event.conflict, 'agent')} contradicted` : '',
     event.transit ? `${count(event.transit)} never answered` : '',
-    event.hedged ? `${plural(event.hedged, 'stand-in')} called for slow ones` : '',
+    event.hedged ? `${plural(event.hedged, 'standby', 'standbys')} called for slow ones` : '',
   ].filter(Boolean).join(', ');
   return element('p', { class: 'headline', 'data-severity': severity(event) },
     element('b', {}, percent(event.estimated_within_10ms, event.enrolled)),

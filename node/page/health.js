@@ -5,12 +5,14 @@ import { at, clock, count, delay, draw, element, facts, plural, say, scopeName, 
 const CHANGES = 4;
 
 const words = (name) => name.replaceAll('_', ' ');
+/** A bare "full" is read as "out of room". */
+const mode = (name) => (name === 'full' ? 'full service' : words(name));
 
 /** @param {Api['LiveState']} news */
 export function show({ status: { conflicts, freezes, health, key_figures: figures }, journal }) {
   const breakers = health.breakers.map(({ scope, state }) => `${scopeName(scope)} ${words(state)}`);
   facts(at('health-facts'), [
-    ['Service', words(health.mode ?? 'forming') + (freezes.length ? `, but ${some(freezes.map(({ scope }) => scopeName(scope)))} frozen` : '')],
+    ['Mode', mode(health.mode ?? 'forming') + (freezes.length ? `, but ${some(freezes.map(({ scope }) => scopeName(scope)))} frozen` : '')],
     ['Cut off by a breaker', some(breakers) || 'nothing'],
     ['Down', nodes(health.down) || 'no node'],
     ['Conflicts', conflicts.logged ? `${count(conflicts.open)} open of ${count(conflicts.logged)}` : 'none'],
@@ -28,8 +30,9 @@ const nodes = (all) => some(all.map((node) => `node ${node}`));
 
 /** @param {Api['Change']} change */
 function change({ at: time, kind, subject, state, reason, is_warning: isWarning }) {
+  const what = { failure: words(state), mode: mode(state) }[kind] ?? `${kind} ${words(state)}`;
   return element('li', { 'data-severity': isWarning ? 'warn' : 'none' }, element('small', {}, clock(time * 1000)),
-    element('p', {}, element('b', {}, `${subject === 'global' ? 'the mesh' : scopeName(subject)}: ${{ failure: '', mode: 'service is ' }[kind] ?? `${kind} `}${words(state)}`),
+    element('p', {}, element('b', {}, `${subject === 'global' ? 'the mesh' : scopeName(subject)}: ${what}`),
       element('small', {}, reason)));
 }
 

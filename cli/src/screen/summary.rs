@@ -83,18 +83,19 @@ impl Summary<'_> {
         }
         let how = if event.thrown { " (not held)" } else { "" };
         format!(
-            "{when}: {} of {all} asked acted within 10 ms of T{how}",
+            "{when}: {} of {all} asked were within 10 ms of T{how}",
             percent(event.estimated_within_10ms, event.enrolled)
         )
     }
 
     pub(crate) fn change(&self, change: &Change) -> String {
-        let subject = match change.kind {
-            ChangeKind::Mode => "service is".to_owned(),
-            ChangeKind::Breaker => format!("breaker of {}", change.subject),
-            _ => change.subject.replace(':', " "),
+        let Change { at, kind, subject, state, reason, .. } = change;
+        let what = match kind {
+            ChangeKind::Mode => format!("{state} service"),
+            ChangeKind::Breaker => format!("breaker of {subject} {state}"),
+            _ => format!("{} {state}", subject.replace(':', " ")),
         };
-        format!("{}: {subject} {} ({})", self.when(change.at), change.state, change.reason)
+        format!("{}: {what} ({reason})", self.when(*at))
     }
 
     fn sentences(&self, topic: Topic) -> (&'static str, Vec<String>) {
@@ -109,7 +110,7 @@ impl Summary<'_> {
             }
             Topic::Health => ("health", vec![self.health()]),
             Topic::Event => ("event", self.last_event().map(|event| self.event(event)).into_iter().collect()),
-            Topic::Targets => ("targets", vec![status.key_figures.sentence()]),
+            Topic::Targets => ("targets", status.key_figures.sentences()),
             Topic::Votes => ("votes", proposals.iter().rev().take(NEWEST).map(|row| self.proposal(row)).collect()),
             Topic::Changes => ("changes", journal.iter().take(NEWEST).map(|change| self.change(change)).collect()),
             Topic::Note => ("note", vec![status.replay.clone()]),

@@ -78,24 +78,19 @@ impl KeyFigures {
         self.rows.iter().filter(|row| row.met == Some(false))
     }
 
-    /// All of them in a line.
+    /// How many are met, then each that is missed.
     #[must_use]
-    pub fn sentence(&self) -> String {
+    pub fn sentences(&self) -> Vec<String> {
         let counted = self.rows.iter().filter(|row| row.met.is_some()).count();
-        let miss = |row: &FigureRow| format!("{}: {} ({})", row.label, row.value_text(), row.target_text());
-        let missed: Vec<String> = self.missed().map(miss).collect();
         let gap = if self.silent.is_empty() { "" } else { " (without nodes that did not answer)" };
-        if counted == 0 {
-            return format!("nothing counted yet{gap}");
-        }
-        let mut text = format!("{} met", counted - missed.len());
-        if counted < self.rows.len() {
-            text += &format!(", {} not counted yet", self.rows.len() - counted);
-        }
-        if !missed.is_empty() {
-            text += &format!("; missed {}", missed.join(", "));
-        }
-        text + gap
+        let sum = match (counted - self.missed().count(), self.rows.len() - counted) {
+            _ if counted == 0 => format!("nothing counted yet{gap}"),
+            (met, 0) => format!("{met} met{gap}"),
+            (met, open) => format!("{met} met, {open} not counted yet{gap}"),
+        };
+        let miss =
+            |row: &FigureRow| format!("missed: {} is {}, not {}", row.label, row.value_text(), row.target_text());
+        std::iter::once(sum).chain(self.missed().map(miss)).collect()
     }
 }
 
@@ -155,13 +150,17 @@ mod tests {
     fn neither_nothing_nor_a_near_miss_reads_as_met() {
         let said = |counts: &Counts| {
             let rows = KeyFigure::ALL.map(|figure| FigureRow::new(figure, counts)).into();
-            KeyFigures { rows, ..KeyFigures::default() }.sentence()
+            KeyFigures { rows, ..KeyFigures::default() }.sentences()
         };
-        assert_eq!(said(&Counts::default()), "nothing counted yet");
+        assert_eq!(said(&Counts::default()), ["nothing counted yet"]);
         let [quorum, arrival, conflicts] = [990_000, 949_999, 10_001].map(|part| Share { part, whole: 1_000_000 });
         assert_eq!(
             said(&Counts { quorum, arrival, conflicts, ..Counts::default() }),
-            "1 met, 5 not counted yet; missed arrival in window: 94.99 % (≥ 95 %), conflicts in events: 1.01 % (≤ 1 %)"
+            [
+                "1 met, 5 not counted yet",
+                "missed: arrival in window is 94.99 %, not ≥ 95 %",
+                "missed: conflicts in events is 1.01 %, not ≤ 1 %"
+            ]
         );
     }
 }

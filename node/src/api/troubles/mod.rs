@@ -134,10 +134,10 @@ fn outage(Outage { nodes, agents, stops_the_ledger }: &Outage) -> Option<Trouble
         (last, others) => (format!("nodes {} and {last} are", others.join(", ")), "them"),
     };
     let told = format!(
-        "{who} down, and with {them} {} of {} agents; whoever runs {them} should start {them} again, or try `{DOCTOR}` there",
+        "{who} down, and with {them} {} of {} agents; whoever runs {them} should start {them} again, or try this there",
         agents.part, agents.whole
     );
-    Some(Trouble::new(Kind::Down, if *stops_the_ledger { Fail } else { Warn }, &told))
+    Some(Trouble::new(Kind::Down, if *stops_the_ledger { Fail } else { Warn }, &told).with_command(DOCTOR))
 }
 
 fn arrival(event: &EventReport, now: TimeMs) -> Option<Trouble> {
