@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use mesh30k_core::lead::Fencing;
+use mesh30k_core::lead::{Fencing, SectorNews};
 use mesh30k_ledger::types::{NodeId, SectorId};
 
 use super::handle::{Errand, SectorHandle};
-use super::members;
 use super::replica::Trust;
 use super::wire::{ControlAnswer, ControlRequest, Coordinator};
+use super::{members, paging};
 
 /// How long one voter may take; then the next is asked.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// A copy of a sector that this node does not keep is good for 2 s.
 pub(super) const FRESH_US: i64 = 2_000_000;
+/// Pages of one fetch: a minute of heartbeats in which all of 3,000 agents change.
+const PAGES_MAX: usize = 16;
 /// Sectors fetched at the same time, at most.
 const FETCHES_AT_ONCE: usize = 16;
 
@@ -64,7 +66,10 @@ impl SectorHandle {
     /// Tells a peer what changed. A voter answers from its own state, others from their copy.
     pub(crate) fn answer_news(&self, sector: SectorId, after: Fencing) -> ControlAnswer {
         match self.news(sector, after) {
-            Some(news) => ControlAnswer::News { news, coordinator: self.coordinator_of(sector) },
+            Some(mut news) => {
+                let has_more = paging::cut(&mut news);
+                ControlAnswer::News { news, has_more, coordinator: self.coordinator_of(sector) }
+            }
             None => ControlAnswer::Refused(format!("this node does not know sector {sector}")),
         }
     }
@@ -74,19 +79,37 @@ impl SectorHandle {
         self.coordinator_of(sector).filter(|it| it.node != self.me() || self.coordinated().contains(&sector))
     }
 
+    /// A page of news, and whether there are more.
+    async fn page_from(&self, node: NodeId, sector: SectorId, after: Fencing) -> Option<(SectorNews, bool)> {
+        let answer = self.post().ask(node, ControlRequest::News { sector, after }, ASK_TIMEOUT).await;
+        match answer
+            .inspect_err(|error| tracing::debug!(%error, %sector, "news of the sector were not fetched"))
+            .ok()?
+        {
+            ControlAnswer::News { news, has_more, coordinator } if news.sector == sector => {
+                if let Some(coordinator) = coordinator {
+                    self.hear(sector, coordinator);
+                }
+                Some((news, has_more))
+            }
+            _ => None,
+        }
+    }
+
+    /// Pages are taken in together, for by the first ones alone hosts would seem silent. What is left is for the next time.
     async fn fetch_from(&self, node: NodeId, sector: SectorId, after: Fencing) -> bool {
-        let question = ControlRequest::News { sector, after };
-        let (news, coordinator) = match self.post().ask(node, question, ASK_TIMEOUT).await {
-            Ok(ControlAnswer::News { news, coordinator }) if news.sector == sector => (news, coordinator),
-            Ok(_) => return false,
-            Err(error) => {
-                tracing::debug!(%error, %sector, "news of the sector were not fetched");
-                return false;
+        let Some((mut news, mut has_more)) = self.page_from(node, sector, after).await else { return false };
+        let rest = async {
+            let mut pages = 1;
+            while has_more
+                && pages < PAGES_MAX
+                && let Some((page, more)) = self.page_from(node, sector, news.to).await
+            {
+                paging::append(&mut news, page);
+                (has_more, pages) = (more, pages + 1);
             }
         };
-        if let Some(coordinator) = coordinator {
-            self.hear(sector, coordinator);
-        }
+        tokio::time::timeout(ASK_TIMEOUT, rest).await.ok();
         let host_key = |host| self.post().host_key(host);
         let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
         match self.follow(news, trust, self.now()) {

@@ -12,6 +12,7 @@ mod gossip;
 mod handle;
 mod leaders;
 mod members;
+mod paging;
 mod published;
 mod replica;
 mod service;

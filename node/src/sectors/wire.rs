@@ -86,6 +86,8 @@ pub enum ControlAnswer {
     /// What changed, and who coordinates.
     News {
         news: SectorNews,
+        /// They did not fit one message: ask again after their end.
+        has_more: bool,
         /// Who coordinates, as far as the answerer knows.
         coordinator: Option<Coordinator>,
     },
