@@ -68,8 +68,12 @@ async function usual(net, dashboard) {
   await net.run('thaw', '--scope', 'sector:1', '--reason', 'mended');
   await shows(page, '#mesh-sum', /^600 of 600/);
 
+  // No voters, for two of one sector would take all of it along.
+  const voters = (await net.get('/v1/mesh/tree')).sectors.flatMap((sector) => sector.voters);
+  const statuses = await Promise.all(net.nodes.map(async ({ api }) => (await fetch(`http://${api}/v1/status`)).json()));
+  const victims = net.nodes.filter((_, place) => !voters.includes(statuses[place].node)).slice(-2);
   // Held, for the network starts again what ends.
-  const pids = net.nodes.slice(-2).map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
+  const pids = victims.map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
   await shows(page, '#legend', /offline 150/);
   await shows(page, '#troubles', /150 of 600 agents/);
@@ -85,7 +89,7 @@ async function small(_, dashboard) {
 
 if (large) {
   const page = await screen.open(large);
-  await shows(page, '#mesh-sum', /of 30.000 agents/);
+  await shows(page, '#node-tiles', /Agents up[1-9]/);
   await take('30000', page, 'dark');
 } else {
   await withMesh([], usual);
