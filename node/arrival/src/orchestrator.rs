@@ -226,8 +226,9 @@ impl Orchestrator {
         match message {
             UpMessage::LeadTimes(report) => {
                 context.check_coordinator(from, sector)?;
-                if let Some(planner) = self.planners.get_mut(&sector) {
-                    self.watching.on_report(sector, now.wall_us);
+                if let Some(planner) = self.planners.get_mut(&sector)
+                    && self.watching.on_report(sector, report.agents(ClassSet::ALL), now.wall_us)
+                {
                     planner.on_lead_times(now.mesh, (*report).clone());
                     self.mesh.on_lead_times(now.mesh, *report);
                 }

@@ -65,10 +65,14 @@ impl Watching {
         sectors
     }
 
-    /// A sector's report came.
-    pub(super) fn on_report(&mut self, sector: SectorId, now_us: i64) {
+    /// A sector's report came; whether to go by it. A new coordinator's first is of nobody, and its predecessor's still good.
+    pub(super) fn on_report(&mut self, sector: SectorId, agents: u32, now_us: i64) -> bool {
+        if agents == 0 && self.is_fresh(sector, now_us) {
+            return false;
+        }
         self.heard.insert(sector, now_us);
         self.missed.remove(&sector);
+        true
     }
 
     /// The roster changed.
@@ -116,7 +120,17 @@ mod tests {
         assert!(watching.awaits(sector, 0));
         watching.give_up(0);
         assert!(!watching.awaits(sector, 0));
-        watching.on_report(sector, 0);
+        watching.on_report(sector, 9, 0);
         assert_eq!([FRESH_US, FRESH_US + 1].map(|now_us| watching.awaits(sector, now_us)), [false, true]);
+    }
+
+    #[test]
+    fn an_empty_report_replaces_no_fresh_one() {
+        let mut watching = Watching::default();
+        let reports = [(0, 0), (9, 1), (0, 2), (0, FRESH_US + 2)];
+        assert_eq!(
+            reports.map(|(agents, at_us)| watching.on_report(SectorId(1), agents, at_us)),
+            [true, true, false, true]
+        );
     }
 }
