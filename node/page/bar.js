@@ -34,11 +34,12 @@ export function showLost(why, isStarting) {
 /** @returns {Trouble} */
 const outage = (what, severity) => ({ what, severity, advice: state ? 'What is shown below is from before.' : '', command: null, scope: null });
 
+const missed = () => state?.status.key_figures.rows.filter((row) => row.met === false).length ?? 0;
+
 /** @param {Trouble[]} troubles The worst first. */
 function verdict(troubles) {
   if (!state) return 'Connecting';
-  const missed = state.status.key_figures.rows.filter((row) => row.met === false).length;
-  if (!troubles.length) return missed ? `Running, ${plural(missed, 'target')} missed` : 'All is well';
+  if (!troubles.length) return missed() ? `Running, ${plural(missed(), 'target')} missed` : 'All is well';
   const [{ severity, scope }] = troubles;
   const alike = troubles.filter((trouble) => trouble.severity === severity).length;
   /** @type {Record<Trouble['severity'], string>} */
@@ -64,7 +65,7 @@ function tick() {
   say(at('news').firstChild, state ? (age < 1500 ? 'now' : `${span(age / 1000)} ago`) : '–');
   say(at('health'), words);
   say(document.querySelector('title'), `${words} · mesh30k`);
-  at('health').dataset.severity = troubles[0]?.severity ?? (state ? 'none' : 'wait');
+  at('health').dataset.severity = troubles[0]?.severity ?? (state && !missed() ? 'none' : 'wait');
   document.body.toggleAttribute('data-stale', Boolean(silence));
   list(troubles);
 }

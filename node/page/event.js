@@ -12,7 +12,7 @@ const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000,
 const COARSE = [-10000, -5000, 0, 5000, 10000];
 const COARSE_BELOW_PX = 760;
 const HELD = 'They got ready early and held until T';
-const THROWN = 'Not held: each acted when the message landed. That promises no precision, and counts for no target of arrival';
+const THROWN = 'Best effort (thrown): each acted when the message landed. That promises no precision, and counts for no target of arrival';
 const BAND_US = 10000;
 const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
@@ -72,7 +72,7 @@ function headline(event) {
     element('b', {}, percent(event.estimated_within_10ms, event.enrolled)),
     element('span', {}, `${count(event.estimated_within_10ms)} of ${plural(event.enrolled, 'agent')} acted within 10 ms of T, as the mesh estimates it.`,
       element('small', {}, event.thrown ? THROWN : HELD, rest && ` (${rest})`, '.',
-        event.classes.every((row) => row.class !== 'F') && ' People were not asked.')));
+        event.classes.every((row) => row.class !== 'F') && ' Only agents that are machines took part.')));
 }
 
 /**
@@ -170,7 +170,7 @@ function strip(shown) {
         shape('svg', { viewBox: '0 0 10 24', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
           shape('rect', { class: 'track', width: 10, height: 24 }),
           shape('rect', { class: BARS[severity(row)], y: 24 - 24 * share, width: 10, height: 24 * share })),
-        element('span', {}, clock(row.at_us), row.thrown && ' not held'), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
+        element('span', {}, clock(row.at_us), row.thrown && ' best effort'), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
       button.addEventListener('click', () => {
         picked = row === last() ? null : row.event;
         render();

@@ -12,7 +12,8 @@ const mode = (name) => (name === 'full' ? 'full service' : words(name));
 export function show({ status: { conflicts, freezes, health, key_figures: figures }, journal }) {
   const breakers = health.breakers.map(({ scope, state }) => `${scopeName(scope)} ${words(state)}`);
   facts(at('health-facts'), [
-    ['Mode', mode(health.mode ?? 'forming') + (freezes.length ? `, but ${some(freezes.map(({ scope }) => scopeName(scope)))} frozen` : '')],
+    ['Mode', freezes.length && health.mode === 'full' ? null : mode(health.mode ?? 'forming')],
+    ['Frozen', some(freezes.map(({ scope }) => scopeName(scope)))],
     ['Cut off by a breaker', some(breakers) || 'nothing'],
     ['Down', nodes(health.down) || 'no node'],
     ['Conflicts', conflicts.logged ? `${count(conflicts.open)} open of ${count(conflicts.logged)}` : 'none'],

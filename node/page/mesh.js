@@ -127,9 +127,11 @@ function palette() {
 function legend(sums) {
   const shown = LEGEND.filter(([state]) => state === 'works' || sums[state] > 0).map(([state, word]) => [state, word, sums[state]]);
   const isPartly = live.sources.some((source) => source !== 'copy');
-  draw(at('legend'), [shown, isPartly], () => [
+  const isUnmeasured = live.cells.includes('-');
+  draw(at('legend'), [shown, isPartly, isUnmeasured], () => [
     ...shown.map(([state, word, sum]) =>
       element('li', { 'data-state': state }, element('i', { 'aria-hidden': 'true' }), `${word} `, element('b', {}, count(sum)))),
+    isUnmeasured ? element('li', {}, 'Grey: up, not measured yet') : null,
     isPartly ? element('li', {}, 'Paler: counted, not known one by one') : null,
     element('li', { class: 'ramp' }, 'Time to answer: 2 ms', element('i', { 'aria-hidden': 'true' }), '2 s'),
   ]);

@@ -81,7 +81,7 @@ impl Summary<'_> {
         if event.state != "complete" {
             return format!("{when}: {} for {all}", event.state);
         }
-        let how = if event.thrown { " (not held)" } else { "" };
+        let how = if event.thrown { " (best effort)" } else { "" };
         format!(
             "{when}: {} of {all} asked were within 10 ms of T{how}",
             percent(event.estimated_within_10ms, event.enrolled)

@@ -58,7 +58,7 @@ impl LedgerHandle {
         let missed = self.validator().map(|side| side.roll_call().missed()).unwrap_or_default();
         let sentence = |(node, blocks)| {
             format!(
-                "no vote of validator {node} came for the last {blocks} blocks, which brings the ledger nearer to a standstill; ask its operator to run \
+                "no vote of validator {node} came for the last {blocks} blocks; ask its operator to run \
                  `mesh30k doctor`"
             )
         };
