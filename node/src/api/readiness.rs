@@ -90,8 +90,7 @@ impl ApiState {
         down.extend(
             sectors.kept().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
         );
-        // Who is cut off hears nothing of its own heartbeats either.
-        down.remove(&mesh.me());
+        let is_unheard = down.remove(&mesh.me());
         let agents: usize = down.iter().map(|node| roster.hosted_by(*node).count()).sum();
         let stops_the_ledger = self.ledger().read(|state| query::validator_set(state)).is_ok_and(|validators| {
             validators.0.iter().filter(|validator| !down.contains(&validator.node)).count() < validators.quorum()
@@ -100,6 +99,7 @@ impl ApiState {
             nodes: down.into_iter().collect(),
             agents: Share::new(agents as u64, roster.agents.values().count() as u64),
             stops_the_ledger,
+            is_unheard,
         }
     }
 }

@@ -57,6 +57,8 @@ pub(super) struct Outage {
     pub(super) agents: Share,
     /// Too few validators are left.
     pub(super) stops_the_ledger: bool,
+    /// This node is missed, too. It is not among `nodes`: it runs, and the advice is another.
+    pub(super) is_unheard: bool,
 }
 
 /// The node's account.
@@ -78,6 +80,7 @@ pub(super) fn troubles(status: &Status, symptoms: &Symptoms) -> Vec<Trouble> {
         Trouble::new(Kind::NotReady, Wait, &format!("{failure}; leave the node running, it tries again"))
     }));
     // Who is down is told once, not sector by sector.
+    all.extend(symptoms.outage.is_unheard.then(unheard));
     all.extend(outage(&symptoms.outage));
     all.extend(symptoms.warnings.iter().filter(|(kind, _)| *kind != Kind::Down).map(|told| complained(told, false)));
     all.extend(symptoms.last_event.as_ref().and_then(|event| arrival(event, now)));
@@ -126,7 +129,12 @@ fn connection(status: &Status) -> Option<Trouble> {
     (status.reachability == Reachability::Outbound).then(|| Trouble::new(Kind::Unreachable, Warn, told))
 }
 
-fn outage(Outage { nodes, agents, stops_the_ledger }: &Outage) -> Option<Trouble> {
+fn unheard() -> Trouble {
+    let told = "this node's heartbeats have not been recorded lately, so its agents count as offline and get no work";
+    Trouble::new(Kind::Down, Warn, told).with_command(DOCTOR)
+}
+
+fn outage(Outage { nodes, agents, stops_the_ledger, .. }: &Outage) -> Option<Trouble> {
     let mut named: Vec<String> = nodes.iter().take(OF_A_KIND_MAX).map(NodeId::to_string).collect();
     named.extend((nodes.len() > named.len()).then(|| format!("{} more", nodes.len() - OF_A_KIND_MAX)));
     let (who, them) = match named.split_last()? {
@@ -158,8 +166,9 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Trouble> {
 fn frozen(FreezeRow { scope, reason, until, recorded }: &FreezeRow, now: TimeMs) -> Trouble {
     let (name, left) = (scope_name(*scope), SpanMs(until.since_ms(now)));
     let unrecorded = if *recorded { "" } else { ". The ledger has not recorded it yet" };
-    let told =
-        format!("{name} is frozen: “{reason}”. It ends by itself in {left}{unrecorded}; operators can end it sooner");
+    let told = format!(
+        "{name} is frozen: “{reason}”. It ends by itself in {left}, at {until}{unrecorded}; operators can end it sooner"
+    );
     let trouble = Trouble { scope: Some(*scope), ..Trouble::new(Kind::Frozen, Frozen, &told) };
     trouble.with_command(format!("mesh30k thaw --scope {scope} --reason WHY"))
 }

@@ -56,6 +56,7 @@ fn each_fault_is_told_once() {
     is_only(&found(|status, _, _| status.duties.push(row(DutyState::GivenUp))), Warn, "did not take");
     is_only(&found(|status, _, _| status.health.mode = Some(Mode::Emergency)), Fail, "mode emergency");
     is_only(&found(|status, _, _| status.conflicts.quarantined = 2), Warn, "quarantine: 2");
+    is_only(&found(|_, seen, _| seen.outage.is_unheard = true), Warn, "its agents count as offline");
     is_only(&found(|_, seen, _| seen.clock_bound_us = Some(131_000)), Warn, "within 131 ms");
     is_only(&found(|_, seen, _| seen.network_ends = Some(NOW.plus_ms(60_000))), Warn, "ends in 1 min");
     is_only(&found(|_, seen, _| seen.network_ends = Some(NOW)), Fail, "ended at 2026-12-20");
@@ -70,7 +71,7 @@ fn a_wrong_clock_is_named_and_falsifies_no_countdown() {
         (status.clock, seen.clock_offset_us) = (NOW.plus_ms(3_600_000), -3_600_000_000);
         status.freezes.push(freeze(1));
     });
-    is_only(&found[..1], Frozen, "in 1 min");
+    is_only(&found[..1], Frozen, "in 1 min, at 2026-12-20 00:26:30 UTC");
     is_only(&found[1..], Warn, "1 h ahead of");
 }
 
@@ -92,7 +93,7 @@ fn an_outage_is_told_once_and_before_what_follows_from_it() {
         seen.not_ready.push((Kind::Behind, "no block".into()));
         seen.warnings.push((Kind::Down, "sector 0: 75 agents are gone".into()));
         let (nodes, agents) = (vec![NodeId(3), NodeId(4)], Share { part: 150, whole: 600 });
-        seen.outage = Outage { nodes, agents, stops_the_ledger: true };
+        seen.outage = Outage { nodes, agents, stops_the_ledger: true, is_unheard: false };
     });
     is_only(&found[..1], Fail, "Nodes 3 and 4 are down, and with them 150 of 600 agents.");
     is_only(&found[1..], Fail, "No block");
