@@ -73,9 +73,11 @@ impl MeshHandle {
         let is_meant = |it: &&AgentRecord| {
             plan.sector.is_none_or(|only| only == it.cluster.sector) && (named.is_empty() || named.contains(&it.id))
         };
+        // Who went a moment ago may be back already, and its agents with it.
+        let away: BTreeSet<NodeId> = gone.iter().copied().filter(|node| !self.post().reaches(*node)).collect();
         let is_orphan = |it: &&AgentRecord| {
             let offices = [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)];
-            !gone.contains(&it.node) && offices.iter().any(|office| vacant.contains(office))
+            !away.contains(&it.node) && offices.iter().any(|office| vacant.contains(office))
         };
         let meant = || roster.agents.values().filter(is_meant);
         meant().filter(is_orphan).count() * NEGLIGIBLE > meant().count()

@@ -70,6 +70,20 @@ async fn a_sector_forms_beats_arrive_everywhere_and_a_lost_coordinator_is_replac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plan_waits_for_a_successor_though_the_living_hosts_were_gone_a_moment_ago() {
+    let mut nodes = World::new(5, HOSTS).start().await;
+    until("one coordinator, known to all", Duration::from_secs(15), || agreed_coordinator(&nodes).is_some()).await;
+    let (asker, (_, dead)) = (nodes[4].handle().clone(), agreed_coordinator(&nodes).unwrap());
+    nodes.remove(nodes.iter().position(|node| node.handle().me() == dead).unwrap()).crash().await;
+    until("its connection has ended", Duration::from_secs(15), || !asker.post().reaches(dead)).await;
+    (1..=HOSTS).for_each(|host| asker.departures.note(NodeId(host)));
+
+    let plan = serde_json::from_value(serde_json::json!({ "strategy": "hold" })).unwrap();
+    let is_held = tokio::time::timeout(Duration::from_millis(900), asker.await_successors(&plan)).await.is_err();
+    assert!(is_held || asker.holder_of(Scope::Sector(SECTOR)) != Some(dead), "the plan would go to node {dead}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_went_away_is_replaced_so_that_another_may_go() {
     let world = World::new(5, HOSTS);
     let mut nodes = world.start().await;
