@@ -26,9 +26,8 @@ impl SectorHandle {
         if self.seat(sector).is_some() || !self.begin(sector, Errand::News) {
             return;
         }
-        let after = self.version(sector);
         for node in self.whom_to_ask(sector) {
-            if self.fetch_from(node, sector, after).await {
+            if self.fetch_from(node, sector, self.version(sector)).await {
                 break;
             }
         }
@@ -96,7 +95,7 @@ impl SectorHandle {
         }
     }
 
-    /// Pages are taken in together, for by the first ones alone hosts would seem silent. What is left is for the next time.
+    /// Whether the copy is up to date then. Pages are taken in together, for by the first ones alone hosts would seem silent.
     async fn fetch_from(&self, node: NodeId, sector: SectorId, after: Fencing) -> bool {
         let Some((mut news, mut has_more)) = self.page_from(node, sector, after).await else { return false };
         let rest = async {
@@ -113,7 +112,7 @@ impl SectorHandle {
         let host_key = |host| self.post().host_key(host);
         let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
         match self.follow(news, trust, self.now()) {
-            Ok(_) => true,
+            Ok(_) => !has_more,
             Err(error) => {
                 tracing::debug!(%error, %sector, %node, "fetched news were not taken in");
                 false

@@ -29,18 +29,19 @@ impl SectorHandle {
     pub(crate) async fn keep_figures(&self) {
         let count = async {
             let mut meters = BTreeMap::new();
-            loop {
-                self.take_census(&mut meters);
-                pulse::sleep(CENSUS_EVERY).await;
-            }
-        };
-        let publish = async {
             for turn in (0..CENSUSES_PER_SAVE).cycle() {
+                self.take_census(&mut meters);
                 pulse::sleep(CENSUS_EVERY).await;
                 if turn == 0 {
                     self.books().retain(|sector| members::voters(&self.roster(), sector).contains(&self.me()));
                     self.save_figures().await;
                 }
+            }
+        };
+        // Apart, so that a voter that is slow to answer delays no census and no save.
+        let publish = async {
+            for turn in (0..CENSUSES_PER_SAVE).cycle() {
+                pulse::sleep(CENSUS_EVERY).await;
                 if turn == 0 || self.books().is_watched() {
                     let report = self.report(self.kept().into_iter().collect(), Window::Total).await;
                     report.total.rows.iter().for_each(|row| self.post().metrics().set_target_met(&row.label, row.met));
