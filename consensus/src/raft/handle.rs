@@ -223,7 +223,7 @@ impl<RT: AsyncRuntime> Group<RT> {
     }
 
     /// If this member follows `gone`, it honours its lease no more in this term: it stands after the bare election timeout, and lets
-    /// others stand. A leader that it hears again stays, and so does one that a majority still follows.
+    /// others stand, even while it hears that leader again. The leader stays as long as every member hears it in time.
     pub async fn revoke_lease(&self, gone: MemberId) {
         let (leader, vote) = {
             let receiver = self.raft.server_metrics();
