@@ -474,15 +474,3 @@ pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
 pub fn account_key(id: &AccountId) -> Vec<u8> {
     keyspace::account(id).to_vec()
 }
-
-/// The key an escrow is stored under, for proofs.
-#[must_use]
-pub fn escrow_key(id: &EscrowId) -> Vec<u8> {
-    Escrow::key(id)
-}
-
-/// The key a proposal is stored under, for proofs.
-#[must_use]
-pub fn proposal_key(id: ProposalId) -> Vec<u8> {
-    Proposal::key(id)
-}

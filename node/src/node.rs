@@ -2,7 +2,6 @@
 
 mod member;
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -107,7 +106,6 @@ pub struct Node {
     groups: GroupSet<RaftRuntime>,
     mesh: Arc<OnceLock<MeshService>>,
     arrival: ArrivalHandle,
-    api: SocketAddr,
     stop: CancellationToken,
     _data: DataDir,
 }
@@ -189,13 +187,7 @@ impl Node {
         let arrival = started.arrival.clone();
         // Both are set here and nowhere else.
         let _ = (mesh.set(service), member.set(started));
-        Ok(Self { foundation, groups, mesh, arrival, api, stop, _data: data })
-    }
-
-    /// Where the API listens.
-    #[must_use]
-    pub const fn api(&self) -> SocketAddr {
-        self.api
+        Ok(Self { foundation, groups, mesh, arrival, stop, _data: data })
     }
 
     #[must_use]

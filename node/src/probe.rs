@@ -157,7 +157,7 @@ async fn greet(control: &Control, events: &mut Events, socket: SocketAddr) -> Re
     let greeting = async {
         loop {
             match events.recv().await.ok_or(Miss::HungUp)? {
-                Event::PeerUp { peer, .. } => return Ok(peer),
+                Event::PeerUp { peer } => return Ok(peer),
                 Event::PeerRefused { reason: Refusal::ForeignChain { .. }, .. } => return Err(Miss::Foreign),
                 _ => {}
             }

@@ -21,7 +21,6 @@ pub(crate) enum Command {
         peer: PeerId,
         address: Multiaddr,
     },
-    Disconnect(PeerId),
     Reserve {
         peer: PeerId,
         addresses: Vec<Multiaddr>,

@@ -121,14 +121,6 @@ impl Control {
         self.tell(Command::AddAddress { peer, address })
     }
 
-    /// Closes all connections to a peer. A reserved peer will be dialled again.
-    ///
-    /// # Errors
-    /// When the command queue is full or the node is shut down.
-    pub fn disconnect(&self, peer: PeerId) -> Result<(), CommandError> {
-        self.tell(Command::Disconnect(peer))
-    }
-
     /// Keeps a peer connected from now on, dialling it for ever with jittered backoff.
     ///
     /// # Errors

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use libp2p::{Multiaddr, PeerId};
 use tokio::sync::mpsc;
 
-use crate::directory::Direction;
 use crate::gossip::Token;
 
 /// Events that may wait for the application.
@@ -35,12 +34,7 @@ pub enum Refusal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A peer of our chain is connected and can be talked to.
-    PeerUp {
-        peer: PeerId,
-        /// Who dialled.
-        direction: Direction,
-        address: Multiaddr,
-    },
+    PeerUp { peer: PeerId },
     /// The last connection to such a peer is gone.
     PeerDown { peer: PeerId },
     /// A peer was disconnected for cause.
@@ -72,10 +66,5 @@ impl Events {
     /// The next event; `None` once the node was shut down.
     pub async fn recv(&mut self) -> Option<Event> {
         self.0.recv().await
-    }
-
-    /// The next event if it is there.
-    pub fn try_recv(&mut self) -> Option<Event> {
-        self.0.try_recv().ok()
     }
 }

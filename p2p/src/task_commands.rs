@@ -24,9 +24,6 @@ impl Task {
                 self.swarm.behaviour_mut().places.expect_from(peer, &address);
                 self.book.add(peer, split_peer(address).0);
             }
-            Command::Disconnect(peer) => {
-                let _ = self.swarm.disconnect_peer_id(peer);
-            }
             Command::Reserve { peer, addresses } => self.reserve(peer, addresses),
             Command::Unreserve(peer) => {
                 self.redial.remove(&peer);

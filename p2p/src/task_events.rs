@@ -157,9 +157,8 @@ impl Task {
         if self.table.verify(&peer)
             && let Some(info) = self.table.info(&peer, self.redial.is_reserved(&peer))
         {
-            let (direction, address) = (info.direction, info.address.clone());
             self.hub.directory.set_up(info);
-            self.tell(Event::PeerUp { peer, direction, address });
+            self.tell(Event::PeerUp { peer });
         }
     }
 

@@ -33,7 +33,6 @@ pub const REQUEST_HEIGHTS: usize = 32;
 
 #[derive(Clone, Debug)]
 struct Unfinal {
-    position: u64,
     header: Header,
     block: Hash,
     commitment: Commitment,
@@ -138,7 +137,7 @@ impl ChainTracker {
             self.retry.restart(now);
         }
         let block = header.id();
-        self.unfinal.push_back(Unfinal { position, header, block, commitment, asked: false });
+        self.unfinal.push_back(Unfinal { header, block, commitment, asked: false });
         let mut actions = self.watch_header(now, signed, true);
         actions.extend(self.advance(now));
         Ok(actions)
@@ -374,7 +373,7 @@ impl ChainTracker {
         }
         self.certificates = self.certificates.split_off(&self.tip.height.next());
         self.refused = self.refused.split_off(&self.tip.height.next());
-        let mut actions = vec![ChainAction::Finalize { height, position: front.position, certificate }];
+        let mut actions = vec![ChainAction::Finalize { height, certificate }];
         actions.extend(self.report_refuted(height));
         let oldest = self.recent.front().map_or(height, |oldest| oldest.height);
         self.book.prune_below(oldest);

@@ -32,7 +32,7 @@ pub struct Header {
     pub term: u64,
     /// Who proposed it.
     pub proposer: NodeId,
-    /// Hash of the reset certificate, in the first block of a round above 0.
+    /// Reserved for level 2 finality: the hash of a reset certificate. A block that has one is refused.
     pub reset: Option<Hash>,
 }
 

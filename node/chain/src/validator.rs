@@ -100,7 +100,7 @@ impl<F: SignFile> Validator<F> {
     fn carry_out(&mut self, action: ChainAction) -> Result<Option<Effect>, StorageFailed> {
         Ok(match action {
             ChainAction::SignAndSendVote { vote } => self.sign(vote),
-            ChainAction::Finalize { height, certificate, .. } => {
+            ChainAction::Finalize { height, certificate } => {
                 let now = self.shared.now();
                 let mut core = self.shared.core();
                 core.proposer.on_final(now);

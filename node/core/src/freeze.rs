@@ -163,53 +163,5 @@ impl ActiveFreezes {
     }
 }
 
-/// What is to happen to an agent of this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FreezeAction {
-    /// Finish nothing, start nothing, checkpoint.
-    Pause { agent: AgentId, by: Frozen },
-    /// Go on.
-    Resume { agent: AgentId },
-}
-
-/// Watches the agents that this node hosts: says who is to pause and who may go on, each once.
-#[derive(Clone, Debug, Default)]
-pub struct PauseTracker {
-    hosted: BTreeMap<AgentId, ClusterId>,
-    paused: BTreeSet<AgentId>,
-}
-
-impl PauseTracker {
-    /// Watches nobody.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Sets the agents of this node and their clusters.
-    pub fn set_hosted(&mut self, hosted: BTreeMap<AgentId, ClusterId>) {
-        self.paused.retain(|agent| hosted.contains_key(agent));
-        self.hosted = hosted;
-    }
-
-    /// Call after every change of the freezes, of the hosted agents, and at [`ActiveFreezes::next_change`].
-    pub fn update(&mut self, active: &ActiveFreezes, now: MeshTimeUs) -> Vec<FreezeAction> {
-        let mut actions = Vec::new();
-        for (agent, cluster) in &self.hosted {
-            match active.why(*agent, *cluster, now) {
-                Some(by) if self.paused.insert(*agent) => actions.push(FreezeAction::Pause { agent: *agent, by }),
-                None if self.paused.remove(agent) => actions.push(FreezeAction::Resume { agent: *agent }),
-                _ => {}
-            }
-        }
-        actions
-    }
-
-    #[must_use]
-    pub const fn paused(&self) -> &BTreeSet<AgentId> {
-        &self.paused
-    }
-}
-
 #[cfg(test)]
 mod tests;

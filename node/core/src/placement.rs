@@ -52,8 +52,6 @@ pub struct Choice {
     pub host: NodeId,
     /// Its price for a unit of work.
     pub price_uftns: u64,
-    /// Carbon intensity of its energy.
-    pub carbon_g_per_kwh: u32,
 }
 
 /// Why a task finds no agents.
@@ -231,12 +229,7 @@ fn assign(bids: &mut [Bid<'_>], request: &PlacementRequest) -> Vec<Choice> {
                 continue;
             }
             *parts = parts.saturating_add(1);
-            choices.push(Choice {
-                agent,
-                host: bid.record.host,
-                price_uftns: bid.record.price_uftns,
-                carbon_g_per_kwh: bid.carbon_g_per_kwh,
-            });
+            choices.push(Choice { agent, host: bid.record.host, price_uftns: bid.record.price_uftns });
             bid.placed = bid.placed.saturating_add(1);
         }
     }

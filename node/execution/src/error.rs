@@ -57,23 +57,3 @@ fn way_out(import: &str) -> &'static str {
         _ => "",
     }
 }
-
-impl ExecutionError {
-    /// A short stable word for metrics and receipts.
-    #[must_use]
-    pub fn kind(&self) -> &'static str {
-        match self {
-            Self::BadModule { .. } => "bad_module",
-            Self::NotGranted { .. } => "not_granted",
-            Self::AboveCeiling { .. } => "above_ceiling",
-            Self::OutOfFuel { .. } => "out_of_fuel",
-            Self::MemoryLimit { .. } => "memory_limit",
-            Self::Timeout { .. } => "timeout",
-            Self::Cancelled => "cancelled",
-            Self::Trap { .. } => "trap",
-            Self::OutputTooLarge { .. } => "output_too_large",
-            Self::Busy { .. } => "busy",
-            Self::Engine { .. } => "engine",
-        }
-    }
-}

@@ -24,6 +24,6 @@ pub use layout::layout;
 pub use ledger::MeshLedger;
 pub use post::{AskError, OpenError, Postbox};
 pub use query::StatisticsBy;
-pub use reports::{AgentReports, StaticReports};
+pub use reports::AgentReports;
 pub use service::{MeshParts, MeshService};
 pub use status::AgentFilter;

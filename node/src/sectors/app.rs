@@ -4,8 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use mesh30k_consensus::app::{AppSnapshot, Application, LogPosition, RestoreRefused};
-use mesh30k_core::lead::{Fencing, SectorCoordinator, SectorOutcome, SectorState};
-use mesh30k_ledger::codec::encode;
+use mesh30k_core::lead::{Fencing, SectorCoordinator, SectorState};
 use mesh30k_ledger::types::SectorId;
 use tokio::sync::Notify;
 
@@ -76,7 +75,7 @@ impl Application for SectorApp {
         seat.coordinator.on_applied(&effects);
         drop(seat);
         self.seat.wake();
-        encode(&SectorOutcome::of(at, &effects))
+        Vec::new()
     }
 
     fn skip(&mut self, position: LogPosition) {

@@ -73,7 +73,7 @@ mod tests {
     use mesh30k_ledger::types::Hash;
 
     fn choice(agent: u64) -> Choice {
-        Choice { agent: AgentId(agent), host: NodeId(agent % 3), price_uftns: 1, carbon_g_per_kwh: 1 }
+        Choice { agent: AgentId(agent), host: NodeId(agent % 3), price_uftns: 1 }
     }
 
     const ESCROW: Hash = Hash([1; 32]);

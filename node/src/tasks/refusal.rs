@@ -48,12 +48,8 @@ pub enum TaskRefusal {
     #[error("the task was stopped on its host: {0}")]
     Stopped(String),
     /// It broke its limits or trapped; every host would find the same.
-    #[error("{reason}")]
-    Execution {
-        /// Stable word for it.
-        kind: String,
-        reason: String,
-    },
+    #[error("{0}")]
+    Execution(String),
     /// The module itself reported failure.
     #[error("the module ended with its own failure code {0}")]
     Failed(i32),
@@ -115,7 +111,7 @@ impl TaskRefusal {
             | Self::UnknownPart { .. }
             | Self::Released { .. }
             | Self::OtherModule { .. }
-            | Self::Execution { .. }
+            | Self::Execution(_)
             | Self::Failed(_)
             | Self::OtherWork(_)
             | Self::AnswerTooLarge { .. }
@@ -133,7 +129,7 @@ impl From<ExecutionError> for TaskRefusal {
             ExecutionError::Engine { .. } => Self::Host(reason),
             // The clock and the ceiling are the host's; elsewhere there may be more of both.
             ExecutionError::Timeout { .. } | ExecutionError::AboveCeiling { .. } => Self::Stopped(reason),
-            error => Self::Execution { kind: error.kind().to_owned(), reason },
+            _ => Self::Execution(reason),
         }
     }
 }

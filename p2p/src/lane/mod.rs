@@ -55,8 +55,6 @@ impl Lane {
     pub const CONTROL: Self = Self::new("control");
     /// Blocks and snapshots.
     pub const SYNC: Self = Self::new("sync").with_max_body_bytes(5 * MIB).with_max_request_bytes(1 << 10);
-    /// Content-addressed blobs.
-    pub const BLOB: Self = Self::new("blob");
     /// Task offers, dispatch and receipts.
     pub const TASK: Self = Self::new("task");
     /// Transactions on their way to validators.

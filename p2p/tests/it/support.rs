@@ -62,7 +62,7 @@ impl Node {
     }
 
     pub(crate) async fn up(&mut self, peer: PeerId) {
-        self.until(|event| matches!(event, Event::PeerUp { peer: up, .. } if up == peer).then_some(())).await;
+        self.until(|event| matches!(event, Event::PeerUp { peer: up } if up == peer).then_some(())).await;
     }
 
     pub(crate) async fn down(&mut self, peer: PeerId) {

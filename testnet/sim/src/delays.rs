@@ -119,21 +119,19 @@ impl Table<'_> {
                 }
             }
         }
-        let series = |((from, to), samples)| {
-            DelaySeries::measured_anew(format!("seattle-{from}-{to}"), ReplaySource::Seattle, samples)
-        };
-        Ok(pairs.into_iter().filter_map(series).collect())
+        let series = |samples| DelaySeries::measured_anew(ReplaySource::Seattle, samples);
+        Ok(pairs.into_values().filter_map(series).collect())
     }
 
     fn cities(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
-        self.summaries("cities", ReplaySource::Cities, 3, |label, stats| match *stats {
+        self.summaries(ReplaySource::Cities, 3, |label, stats| match *stats {
             [mean, low, high, ..] => drawn_from_mean(label, mean, low, high),
             _ => Vec::new(),
         })
     }
 
     fn aws(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
-        self.summaries("aws", ReplaySource::Aws, 2, |label, stats| match *stats {
+        self.summaries(ReplaySource::Aws, 2, |label, stats| match *stats {
             [median, ninetieth, ..] => drawn_from_quantiles(label, median, ninetieth),
             _ => Vec::new(),
         })
@@ -142,7 +140,6 @@ impl Table<'_> {
     /// Two names, then figures from column `skip` on.
     fn summaries(
         &self,
-        name: &str,
         source: ReplaySource,
         skip: usize,
         draw: impl Fn(u64, &[u32]) -> Vec<u32>,
@@ -157,7 +154,7 @@ impl Table<'_> {
                 return Err(self.refuse(line, text));
             }
             if from != to || source == ReplaySource::Aws {
-                series.push(DelaySeries { id: format!("{name}-{from}>{to}"), source, rtt_us: drawn.into() });
+                series.push(DelaySeries { source, rtt_us: drawn.into() });
             }
         }
         Ok(series)
@@ -168,22 +165,22 @@ impl Table<'_> {
         let mut series = Vec::new();
         for (line, text) in self.rows() {
             let mut fields = text.split(',');
-            let id = fields.next().unwrap_or_default().to_owned();
+            let id = fields.next().unwrap_or_default();
             let stats = self.numbers(line, fields.skip(1))?;
             match (first, stats.as_slice()) {
                 ("avg_ms", [mean, low, high, ..]) => {
                     let rtt_us = drawn_from_mean(line as u64, *mean, *low, *high).into();
-                    series.push(DelaySeries { id, source: ReplaySource::Cities, rtt_us });
+                    series.push(DelaySeries { source: ReplaySource::Cities, rtt_us });
                 }
                 ("p50_ms", [median, ninetieth, ..]) => {
                     let rtt_us = drawn_from_quantiles(line as u64, *median, *ninetieth).into();
-                    series.push(DelaySeries { id, source: ReplaySource::Aws, rtt_us });
+                    series.push(DelaySeries { source: ReplaySource::Aws, rtt_us });
                 }
                 (_, []) | ("avg_ms" | "p50_ms", _) => return Err(self.refuse(line, text)),
                 _ if id.starts_with("planetlab") => {
-                    series.push(DelaySeries { id, source: ReplaySource::PlanetLab, rtt_us: stats.into() });
+                    series.push(DelaySeries { source: ReplaySource::PlanetLab, rtt_us: stats.into() });
                 }
-                _ => series.extend(DelaySeries::measured_anew(id, ReplaySource::Seattle, stats)),
+                _ => series.extend(DelaySeries::measured_anew(ReplaySource::Seattle, stats)),
             }
         }
         Ok(series)
@@ -193,9 +190,8 @@ impl Table<'_> {
     fn planetlab(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
         let mut series = Vec::new();
         for (index, text) in self.text.lines().enumerate() {
-            for (distance, rtt_us) in self.numbers(index + 1, text.split(','))?.into_iter().enumerate() {
-                let id = format!("planetlab-{index}-{}", index + 1 + distance);
-                series.push(DelaySeries { id, source: ReplaySource::PlanetLab, rtt_us: Arc::from([rtt_us]) });
+            for rtt_us in self.numbers(index + 1, text.split(','))? {
+                series.push(DelaySeries { source: ReplaySource::PlanetLab, rtt_us: Arc::from([rtt_us]) });
             }
         }
         Ok(series)

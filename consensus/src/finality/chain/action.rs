@@ -18,8 +18,6 @@ pub enum ChainAction {
     Finalize {
         /// Height that is final now.
         height: Height,
-        /// Raft log index of its entry.
-        position: u64,
         certificate: Certificate,
     },
     /// Ask the other validators for their votes, or the certificate, of this height.

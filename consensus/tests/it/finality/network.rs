@@ -243,7 +243,7 @@ impl Network {
                     let more = tracker.on_signed(TimeMs(self.now), signed);
                     self.act(index, more);
                 }
-                ChainAction::Finalize { height, certificate, .. } => self.finalize(index, height, certificate),
+                ChainAction::Finalize { height, certificate } => self.finalize(index, height, certificate),
                 ChainAction::RequestVotes { height, .. } => self.broadcast(index, &Message::Request(height)),
                 ChainAction::OwnVoteSeen { vote } => {
                     if self.nodes[index].conduct == Conduct::Honest {

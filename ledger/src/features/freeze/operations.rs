@@ -16,8 +16,6 @@ use crate::working::{Call, Stop, Working};
 pub const MAX_REASON_BYTES: usize = 256;
 /// The longest a freeze lasts: 72 h.
 pub const MAX_FREEZE_MS: u64 = 72 * 3_600 * 1_000;
-/// How long a freeze lasts unless its order says otherwise: 24 h.
-pub const DEFAULT_FREEZE_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Stops a part of the mesh until a time.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::NodeId;
 
 use super::anchor_check::AnchorSample;
-use super::exchange::{Exchange, RejectCounts, SampleError};
+use super::exchange::{Exchange, SampleError};
 use super::host::HostClock;
 use super::link::{ClockEstimate, ClockLink, RHO_UNFITTED_PPM};
 use super::vote::{AnchorVote, vote, weighted_mean};
@@ -147,12 +147,6 @@ impl ClockSet {
             samples: agreeing.iter().map(|e| e.samples).max().unwrap_or(0),
             ..**nearest
         })
-    }
-
-    /// Refusals over all anchors.
-    #[must_use]
-    pub fn rejected(&self) -> u64 {
-        self.links.values().map(ClockLink::rejected).map(|r: RejectCounts| r.total()).sum()
     }
 
     /// The link to one anchor.

@@ -67,7 +67,6 @@ pub struct DelayModel {
     missed_last: bool,
     silent: u8,
     unsettled: u8,
-    refused: u64,
 }
 
 /// Median and spread of the delays under a clock estimate, and the offset that estimate had at an instant: a later estimate
@@ -98,7 +97,6 @@ impl DelayModel {
             missed_last: false,
             silent: 0,
             unsettled: 0,
-            refused: 0,
         }
     }
 
@@ -116,8 +114,6 @@ impl DelayModel {
         let b = work_us / kappa;
         if (0.0..ABSURD_US).contains(&b) {
             self.work.push(b);
-        } else {
-            self.refused = self.refused.saturating_add(1);
         }
     }
 
@@ -236,12 +232,6 @@ impl DelayModel {
     #[must_use]
     pub fn samples(&self) -> (usize, usize) {
         (self.path.len(), self.work.len())
-    }
-
-    /// Figures refused as absurd.
-    #[must_use]
-    pub fn refused(&self) -> u64 {
-        self.refused
     }
 
     /// Median and spread of the delays under `clock`.

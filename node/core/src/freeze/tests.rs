@@ -93,32 +93,22 @@ fn arb_step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn the_watch_pauses_exactly_whoever_is_frozen_and_says_each_change_once(steps in prop::collection::vec(arb_step(), 1..40)) {
+    fn an_agent_is_frozen_exactly_when_a_listed_scope_covers_it(steps in prop::collection::vec(arb_step(), 1..40)) {
         let mut active = ActiveFreezes::new();
-        let mut watch = PauseTracker::new();
         let hosted: BTreeMap<AgentId, ClusterId> =
             (0..6).map(|a| (AgentId(a), ClusterId { sector: SectorId((a % 2) as u32), index: 0 })).collect();
-        watch.set_hosted(hosted.clone());
-        let (mut now, mut paused) = (NOW, BTreeSet::new());
+        let mut now = NOW;
         for step in steps {
             match step {
                 Step::Order(id, scope, freeze) => { active.on_order(order(id, scope, freeze.then_some(UNTIL)), now); }
                 Step::Ledger(height, scopes) => { active.on_ledger(Height(height), scopes.into_iter().map(frozen), []); }
                 Step::Wait(us) => now = now.plus_us(us),
             }
-            for action in watch.update(&active, now) {
-                match action {
-                    FreezeAction::Pause { agent, by } => prop_assert!(paused.insert(agent) && by.scope.covers(agent, hosted[&agent])),
-                    FreezeAction::Resume { agent } => prop_assert!(paused.remove(&agent)),
-                }
-            }
             let listed = active.list(now);
-            let expected: BTreeSet<AgentId> = hosted.iter()
-                .filter(|(agent, cluster)| listed.iter().any(|frozen| frozen.scope.covers(**agent, **cluster)))
-                .map(|(agent, _)| *agent).collect();
-            prop_assert_eq!(&paused, &expected);
-            prop_assert_eq!(watch.paused(), &expected);
-            prop_assert!(watch.update(&active, now).is_empty());
+            for (agent, cluster) in &hosted {
+                let is_covered = listed.iter().any(|frozen| frozen.scope.covers(*agent, *cluster));
+                prop_assert_eq!(active.is_frozen(*agent, *cluster, now), is_covered);
+            }
         }
     }
 }

@@ -46,7 +46,7 @@ pub struct HeartbeatAggregator {
 }
 
 impl HeartbeatAggregator {
-    /// A aggregator without hosts.
+    /// An aggregator without hosts.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -118,20 +118,9 @@ impl HeartbeatAggregator {
         self.forwarded.map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))
     }
 
-    /// Hosts that are suspected now.
-    pub fn suspected(&self) -> impl Iterator<Item = NodeId> {
-        self.hosts.iter().filter(|(_, heard)| heard.suspected).map(|(host, _)| *host)
-    }
-
     /// Batches dropped: of hosts that are not ours, and for want of room.
     #[must_use]
     pub const fn dropped(&self) -> u64 {
         self.foreign.saturating_add(self.pending.dropped)
-    }
-
-    /// Batches with the sequence of another of their host and other content: proof of a lying host.
-    #[must_use]
-    pub const fn equivocations(&self) -> u64 {
-        self.pending.equivocated
     }
 }

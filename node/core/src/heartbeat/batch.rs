@@ -239,12 +239,6 @@ impl VerifiedBatch {
 
     /// The batch with its signature.
     #[must_use]
-    pub const fn signed(&self) -> &SignedHostBatch {
-        &self.0
-    }
-
-    /// The batch with its signature.
-    #[must_use]
     pub fn into_signed(self) -> SignedHostBatch {
         self.0
     }

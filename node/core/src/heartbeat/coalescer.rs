@@ -67,16 +67,4 @@ impl Coalescer {
     pub fn is_empty(&self) -> bool {
         self.pending.len() == 0
     }
-
-    /// Batches dropped for want of room.
-    #[must_use]
-    pub const fn dropped(&self) -> u64 {
-        self.pending.dropped
-    }
-
-    /// Batches with the sequence of another of their host and other content: proof of a lying host.
-    #[must_use]
-    pub const fn equivocations(&self) -> u64 {
-        self.pending.equivocated
-    }
 }

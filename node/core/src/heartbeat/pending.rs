@@ -17,8 +17,6 @@ pub(crate) struct Pending {
     next_ticket: u64,
     /// Batches dropped for want of room.
     pub(crate) dropped: u64,
-    /// Hosts that signed two batches with one sequence.
-    pub(crate) equivocated: u64,
 }
 
 impl Pending {
@@ -27,9 +25,6 @@ impl Pending {
         let signed = batch.into_signed();
         let host = signed.batch.host;
         if let Some((_, old)) = self.newest.get_mut(&host) {
-            if old.batch.sequence == signed.batch.sequence && *old != signed {
-                self.equivocated = self.equivocated.saturating_add(1);
-            }
             let newer = signed.rank() > old.rank();
             if newer {
                 *old = signed;

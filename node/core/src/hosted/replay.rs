@@ -25,8 +25,6 @@ pub enum ReplaySource {
 /// Round trips of one pair, in the order measured.
 #[derive(Clone, Debug)]
 pub struct DelaySeries {
-    /// Name in the data file.
-    pub id: String,
     /// Where it was measured.
     pub source: ReplaySource,
     /// Round trips, microseconds; never empty.
@@ -76,9 +74,9 @@ impl DelaySeries {
     /// A series of a source that repeats a figure until it measures anew: only what is fresh counts. None when too little
     /// was measured.
     #[must_use]
-    pub fn measured_anew(id: String, source: ReplaySource, mut samples: Vec<u32>) -> Option<Self> {
+    pub fn measured_anew(source: ReplaySource, mut samples: Vec<u32>) -> Option<Self> {
         samples.dedup();
-        (samples.len() >= MIN_SAMPLES).then(|| Self { id, source, rtt_us: samples.into() })
+        (samples.len() >= MIN_SAMPLES).then(|| Self { source, rtt_us: samples.into() })
     }
 }
 
@@ -97,27 +95,27 @@ impl Replay {
     /// As [`Self::embedded`].
     pub fn embedded_series() -> Result<Vec<DelaySeries>, ReplayError> {
         let mut series = Vec::new();
-        for (line, id, fields) in rows(SEATTLE)? {
+        for (line, _, fields) in rows(SEATTLE)? {
             let samples = numbers(SEATTLE.0, line, &fields)?;
-            series.extend(DelaySeries::measured_anew(id, ReplaySource::Seattle, samples));
+            series.extend(DelaySeries::measured_anew(ReplaySource::Seattle, samples));
         }
-        for (line, id, fields) in rows(PLANETLAB)? {
+        for (line, _, fields) in rows(PLANETLAB)? {
             let rtt_us = numbers(PLANETLAB.0, line, &fields)?;
-            series.push(DelaySeries { id, source: ReplaySource::PlanetLab, rtt_us: rtt_us.into() });
+            series.push(DelaySeries { source: ReplaySource::PlanetLab, rtt_us: rtt_us.into() });
         }
         for (line, id, fields) in rows(CITIES)? {
             let &[mean, low, high, ..] = numbers(CITIES.0, line, &fields)?.as_slice() else {
                 return Err(ReplayError::Field { file: CITIES.0, line, field: id });
             };
             let rtt_us = drawn_from_mean(line as u64, mean, low, high).into();
-            series.push(DelaySeries { id, source: ReplaySource::Cities, rtt_us });
+            series.push(DelaySeries { source: ReplaySource::Cities, rtt_us });
         }
         for (line, id, fields) in rows(AWS)? {
             let &[median, ninetieth, ..] = numbers(AWS.0, line, &fields)?.as_slice() else {
                 return Err(ReplayError::Field { file: AWS.0, line, field: id });
             };
             let rtt_us = drawn_from_quantiles(line as u64, median, ninetieth).into();
-            series.push(DelaySeries { id, source: ReplaySource::Aws, rtt_us });
+            series.push(DelaySeries { source: ReplaySource::Aws, rtt_us });
         }
         Ok(series)
     }

@@ -223,12 +223,6 @@ impl SectorCoordinator {
         others.into_iter().flatten().chain([self.next_summary]).min()
     }
 
-    /// Batches dropped for want of room.
-    #[must_use]
-    pub const fn dropped(&self) -> u64 {
-        self.coalescer.dropped()
-    }
-
     fn requests(&mut self, now: MeshTimeUs) -> Vec<CoordinatorAction> {
         self.asked_full.retain(|_, at| now < at.plus_us(ASK_FULL_GAP_US));
         let wanted = std::mem::take(&mut self.ask_full);

@@ -1,6 +1,6 @@
 //! What a sector group orders, and what comes of it.
 
-use super::{Fencing, Lease, LeaseError, LeaseGrant};
+use super::{Lease, LeaseError, LeaseGrant};
 use crate::conflict::{Conflict, Resolution};
 use crate::heartbeat::{CommittedBatch, SignedHostBatch, StoreError};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -46,17 +46,6 @@ pub enum SectorEffect {
     Unreadable,
 }
 
-/// The answer to whoever proposed an entry: how much of it took effect.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct SectorOutcome {
-    /// Where the entry is.
-    pub position: Fencing,
-    /// Parts that took effect.
-    pub applied: u32,
-    /// Parts that changed nothing.
-    pub refused: u32,
-}
-
 impl SectorEntry {
     /// The canonical bytes.
     #[must_use]
@@ -76,25 +65,5 @@ impl SectorEntry {
 impl SectorEffect {
     pub(super) const fn refused_batch(error: &StoreError, host: NodeId, sequence: u64, newest: u64) -> Self {
         Self::BatchRefused { host, sequence, needs_full: error.needs_full(), newest }
-    }
-
-    /// Whether something changed.
-    #[must_use]
-    pub const fn took_effect(&self) -> bool {
-        matches!(self, Self::Batch(_) | Self::Lease(_))
-    }
-}
-
-impl SectorOutcome {
-    /// Counts effects.
-    #[must_use]
-    pub fn of(position: Fencing, effects: &[SectorEffect]) -> Self {
-        let applied = effects.iter().filter(|effect| effect.took_effect()).count();
-        let refused = effects.len().saturating_sub(applied);
-        Self {
-            position,
-            applied: u32::try_from(applied).unwrap_or(u32::MAX),
-            refused: u32::try_from(refused).unwrap_or(u32::MAX),
-        }
     }
 }

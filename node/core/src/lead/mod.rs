@@ -22,7 +22,7 @@ mod tests;
 pub use coordinator::{
     ASK_FULL_GAP_US, CoordinatorAction, DELTA_EVERY_US, SUMMARY_EVERY_US, SectorCoordinator, summary_period_us,
 };
-pub use entry::{MAX_SECTOR_ENTRY_BYTES, SectorEffect, SectorEntry, SectorOutcome};
+pub use entry::{MAX_SECTOR_ENTRY_BYTES, SectorEffect, SectorEntry};
 pub use fencing::Fencing;
 pub use lease::{
     DEPUTY_MARGIN_US, LEASE_RENEW_US, LEASE_US, Lease, LeaseError, LeaseGrant, MAX_LEASE_US, Rank, Tenure,

@@ -164,7 +164,10 @@ fn duties_end_in_news_that_a_reader_follows() {
                     index += 1;
                     let position = Fencing::new(3, index);
                     let effects = state.apply(position, &entry.encode());
-                    assert!(effects.iter().all(SectorEffect::took_effect), "{effects:?}");
+                    assert!(
+                        effects.iter().all(|it| matches!(it, SectorEffect::Batch(_) | SectorEffect::Lease(_))),
+                        "{effects:?}"
+                    );
                     let batches = effects.iter().filter_map(|effect| match effect {
                         SectorEffect::Batch(b) => Some(VerifiedBatch::trusted(b.signed.clone()).unwrap()),
                         _ => None,

@@ -143,13 +143,6 @@ impl Summary {
     pub fn z_p95_us(&self) -> Option<u64> {
         self.z_us.quantile(950_000)
     }
-
-    /// Active agents per million with a registration; none without agents.
-    #[must_use]
-    pub fn active_ppm(&self) -> Option<u32> {
-        let active = u64::from(self.active).saturating_mul(1_000_000);
-        active.checked_div(u64::from(self.agents)).and_then(|ppm| u32::try_from(ppm).ok())
-    }
 }
 
 fn lower(a: Option<Extreme>, b: Option<Extreme>) -> Option<Extreme> {

@@ -8,7 +8,7 @@ use super::history::{HISTORY_STEP_US, History};
 use super::{AgentState, SectorView};
 use crate::time::MeshTimeUs;
 
-/// Most agents whose past is kept; those beyond are not, and counted.
+/// Most agents whose past is kept; more than a mesh has.
 pub const MAX_TRENDS: usize = 32_768;
 
 /// Histories of agents and of whole sectors. Pure: views and the time come from outside.
@@ -16,7 +16,6 @@ pub const MAX_TRENDS: usize = 32_768;
 pub struct Trends {
     sectors: BTreeMap<SectorId, Kept>,
     agents: usize,
-    overflow: u64,
 }
 
 #[derive(Debug, Default)]
@@ -56,7 +55,6 @@ impl Trends {
         for record in view.iter().filter(|record| view.state(record, now) != AgentState::Offline) {
             if !kept.agents.contains_key(&record.agent) {
                 if self.agents >= MAX_TRENDS {
-                    self.overflow = self.overflow.saturating_add(1);
                     continue;
                 }
                 self.agents = self.agents.saturating_add(1);
@@ -85,11 +83,5 @@ impl Trends {
     #[must_use]
     pub const fn agents(&self) -> usize {
         self.agents
-    }
-
-    /// Times an agent's past was not kept for want of room.
-    #[must_use]
-    pub const fn overflow(&self) -> u64 {
-        self.overflow
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mesh30k_consensus::group::{GroupId, StoreId};
 use mesh30k_consensus::raft::{GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
+use mesh30k_core::heartbeat::AgentReport;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
 use mesh30k_ledger::features::freeze::FreezeRecord;
@@ -25,8 +26,8 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{MemoryState, StateError};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{
-    AccountId, AgentClass, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region, Round, SectorId, TimeMs,
-    TxId, Uftns, period_of,
+    AccountId, AgentClass, AgentId, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region, Round, SectorId,
+    TimeMs, TxId, Uftns, period_of,
 };
 use mesh30k_ledger_service::{FinalBlockTip, SubmitError};
 use mesh30k_p2p::{Config, Control, Event, Events, TransportKind, keypair_from_seed, spawn};
@@ -41,10 +42,18 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::until::until;
-use crate::mesh::{MeshHandle, MeshLedger, MeshParts, MeshService, StaticReports};
+use crate::mesh::{AgentReports, MeshHandle, MeshLedger, MeshParts, MeshService};
 
 /// Agents of each host.
 pub(super) const AGENTS_EACH: usize = 3;
+
+struct Unmeasured(Vec<AgentId>);
+
+impl AgentReports for Unmeasured {
+    fn reports(&self) -> Vec<AgentReport> {
+        self.0.iter().copied().map(AgentReport::unmeasured).collect()
+    }
+}
 
 fn key(seed: u64) -> SecretKey {
     SecretKey::from_seed(Hash::of(&seed.to_le_bytes()).0)
@@ -308,7 +317,7 @@ impl TestNode {
             roster: roster.clone(),
             groups: groups.clone(),
             ledger: Arc::<TestLedger>::clone(ledger),
-            reports: Arc::new(StaticReports::new(agents)),
+            reports: Arc::new(Unmeasured(agents)),
             books: crate::sectors::FigureBooks::default(),
             is_left_behind: Arc::new(move || told.load(Ordering::Relaxed)),
             metrics: Metrics::new().unwrap(),

@@ -112,8 +112,6 @@ pub struct AgentView {
     pub median_us: f64,
     /// Spread s.
     pub spread_us: f64,
-    /// Lead it gets for the wanted probability.
-    pub lead_us: f64,
     /// Enough samples of its own.
     pub warm: bool,
     /// Silent for too many events.

@@ -115,7 +115,6 @@ impl LeadMachine {
             clock: reading.clock,
             median_us: reading.summary.median_us,
             spread_us: reading.summary.spread_us,
-            lead_us: reading.lead_us(reading.start_us),
             warm: reading.summary.warm,
             down: member.is_down(),
             faults: member.faults,
