@@ -4,14 +4,14 @@ use anyhow::Result;
 use clap::Subcommand;
 use mesh30k_api::why::{Explanation, Reason};
 use mesh30k_core::event::EventId;
-use mesh30k_ledger::types::{ProposalId, TxId};
+use mesh30k_ledger::types::{EscrowId, ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
 
 use crate::output::json;
 use crate::screen;
 use crate::session::{NODE_KEY, Session};
 
-/// Why no work, unpaid, late, not ready, a vote not counted.
+/// Why no work, unpaid, late, not ready, a task waits, a vote not counted.
 #[derive(Subcommand)]
 pub(crate) enum Why {
     /// Why this node does not serve.
@@ -26,7 +26,7 @@ pub(crate) enum Why {
     /// Why this node was not paid, and what is still to come.
     #[command(after_help = "Example: mesh30k why unpaid")]
     Unpaid,
-    /// Why agents were late at T; ask where the event was started.
+    /// Why agents were late at T: all, where the event was started; elsewhere this node's own.
     #[command(after_help = "Example: mesh30k why late")]
     Late {
         /// The last one when not given.
@@ -40,6 +40,14 @@ pub(crate) enum Why {
         /// The voter: the name of a key, which stays locked, or an account.
         #[arg(long, visible_alias = "account", default_value = NODE_KEY)]
         key: String,
+    },
+    /// Why a task waits.
+    #[command(
+        after_help = "Example: mesh30k why task 5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e"
+    )]
+    Task {
+        /// Its escrow, as `task run` or `task open` printed it.
+        escrow: EscrowId,
     },
     /// What became of a transaction, and whether to send it again.
     #[command(
@@ -65,6 +73,7 @@ impl Why {
             Self::Late { event: None } => "late".to_owned(),
             Self::Late { event: Some(event) } => format!("late?event={event}"),
             Self::Vote { proposal, key } => format!("vote?proposal={proposal}&account={}", session.account(&key)?),
+            Self::Task { escrow } => format!("task/{escrow}"),
             Self::Transaction { id } => format!("transaction/{id}"),
         };
         let why: Explanation = session.client()?.get(&format!("/v1/why/{question}"))?;

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 
 use mesh30k_api::status::{NatKind, ProtocolRow, Reachability, Status};
+use mesh30k_api::troubles::{Severity, TroubleKind};
 use mesh30k_config::{NetworkFile, NetworkFileError};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
@@ -128,7 +129,9 @@ const fn missed(miss: Miss) -> &'static str {
         }
         Miss::Refused => "refuses connections, so its node is down; try later, or fetch a newer network file",
         Miss::Silent => "does not answer; let TCP to that port out of your firewall, or try later",
-        Miss::NoNode => "answers, but not as a node; sign in if this network has a captive portal, else try later",
+        Miss::NoNode => {
+            "answers, but not as a node; sign in if this network has a captive portal, else its node hangs: try later"
+        }
         Miss::HungUp => "hangs up, being full or of another network; try later, or fetch a newer network file",
         Miss::Foreign => "is a node of another network; fetch a newer network file",
         Miss::OtherKey => "has another key than the network file says; fetch a newer file, or tell the operators",
@@ -187,12 +190,17 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
     let age = SpanMs(status.clock.0.saturating_sub_signed(ahead_ms).saturating_sub(status.final_time.0));
     let height = grouped(status.final_height.0);
     let ProtocolRow { version: needed, since, supported, .. } = status.protocol;
+    let lacks_quorum = status.troubles.iter().any(|it| (it.kind, it.severity) == (TroubleKind::Down, Severity::Fail));
     let (state, reason) = match &status.halted {
         Some(reason) => (State::Fail, format!("the chain is halted here: {reason}")),
         None if supported < needed => (State::Fail, format!("{} ({UPDATE})", Outdated { since, needed, supported })),
         None if status.final_height.0 == 0 => (
             State::Wait,
             "no certified block or snapshot is here yet; if this lasts for minutes, ask the operators whether the validators run".to_owned(),
+        ),
+        None if lacks_quorum => (
+            State::Wait,
+            format!("too many validators are down for a block to follow {height}, which is {age} old; `mesh30k status` names them"),
         ),
         None if age.0 > BLOCK_AGE_MAX_MS => (
             State::Wait,

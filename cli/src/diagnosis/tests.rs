@@ -1,6 +1,7 @@
 //! Faults that a test can't bring upon the machine it runs on; the others are provoked against the binary.
 
 use mesh30k_api::status::{Reachability, Status};
+use mesh30k_api::troubles::{Severity, Trouble, TroubleKind};
 use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_node::probe::{Miss, Probe};
 use mesh30k_runtime::disk::DiskLimits;
@@ -52,6 +53,12 @@ fn finds(facts: &Facts, wanted: &[(State, &str)]) {
 #[test]
 fn a_node_behind_a_router_and_a_proxy_is_well() {
     finds(&Facts { proxy_variable: Some("HTTPS_PROXY"), ..facts(|_| {}) }, &[]);
+}
+
+#[test]
+fn a_lost_quorum_is_told_before_the_last_block_is_old() {
+    let outage = Trouble::new(TroubleKind::Down, Severity::Fail, "nodes 3 and 4 are down");
+    finds(&facts(|status| status.troubles.push(outage)), &[(State::Wait, "too many validators are down")]);
 }
 
 #[test]

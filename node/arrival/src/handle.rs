@@ -20,6 +20,7 @@ use mesh30k_runtime::roster::SharedRoster;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::attendance::Attendance;
 use super::mailbox::Sender;
 use super::orchestrator::{Admission, Ask, PlanAsk};
 use super::refusal::EventError;
@@ -119,6 +120,12 @@ impl ArrivalHandle {
     #[must_use]
     pub fn report(&self, event: EventId) -> Option<EventReport> {
         self.0.shared.report(event)
+    }
+
+    /// How this node's own agents did in the last events that it heard of, the newest first.
+    #[must_use]
+    pub fn attendances(&self) -> Vec<Attendance> {
+        self.0.shared.attendances().list()
     }
 
     /// The last events that were started here, the newest first.

@@ -166,6 +166,7 @@ impl Host {
                     if let Some(error_us) = record.release_error_us().filter(|_| record.strategy != Strategy::AtOnce) {
                         context.shared.metrics.observe_release(error_us);
                     }
+                    context.shared.attendances().on_record(&record, context.clock.now().wall_at(record.target));
                     context.shared.harness.note_record(record);
                 }
             }
@@ -228,6 +229,7 @@ impl Host {
         if let HostMessage::Stage(signed) = message {
             let event = &signed.event;
             context.shared.expect(event.id, event.target, now.mesh);
+            context.shared.attendances().on_heard(event.id, event.target, event.strategy, now.mesh);
             let question = Question::of(event);
             if event.strategy == Strategy::Hold {
                 self.quiet.expect(now.wall_at(event.target));

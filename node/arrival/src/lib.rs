@@ -12,6 +12,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod answers;
+mod attendance;
 mod book;
 mod bundle;
 mod context;
@@ -48,6 +49,7 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
 
+pub use attendance::Attendance;
 pub use handle::{ArrivalHandle, follow_rules, serve};
 pub use harness::Harness;
 pub use orchestrator::{Admission, PlanAsk};

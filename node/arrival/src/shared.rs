@@ -14,6 +14,7 @@ use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_runtime::telemetry::Metrics;
 use tokio::sync::watch;
 
+use super::attendance::Attendances;
 use super::harness::Harness;
 use super::programs::Programs;
 use super::report::{ReportEntry, Reports};
@@ -40,6 +41,7 @@ pub(super) struct Shared {
     stopped: AtomicBool,
     reports: Mutex<Reports>,
     upcoming: Mutex<Upcoming>,
+    attendances: Mutex<Attendances>,
     warm: Mutex<WarmUp>,
     measured: Mutex<(Hash, HostedFigures)>,
     outcomes: Mutex<BTreeMap<AgentId, Outcomes>>,
@@ -65,6 +67,7 @@ impl Shared {
             stopped: AtomicBool::new(false),
             reports: Mutex::default(),
             upcoming: Mutex::default(),
+            attendances: Mutex::default(),
             warm: Mutex::default(),
             measured: Mutex::new((Hash::ZERO, BTreeMap::new())),
             outcomes: Mutex::default(),
@@ -202,6 +205,11 @@ impl Shared {
     /// It was called off.
     pub(super) fn forget(&self, event: EventId) {
         lock(&self.upcoming).forget(event);
+        self.attendances().forget(event);
+    }
+
+    pub(super) fn attendances(&self) -> MutexGuard<'_, Attendances> {
+        lock(&self.attendances)
     }
 
     pub(super) fn targets_after(&self, since: TimeUs) -> Vec<TimeUs> {

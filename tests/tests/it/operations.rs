@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesh30k_api::events::GatherAnswer;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tests::cli::{Answer, Shell};
+use mesh30k_tests::cli::{Answer, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
@@ -64,6 +64,8 @@ fn operations_run_from_the_command_line_to_the_agents_and_back() {
     let mut setup = Setup { mesh, shell, home: home.path().to_owned(), machines: 0 };
     setup.machines = number(&setup.json(&["event", "cascade"]), "/report/enrolled");
     assert!(setup.machines >= 40, "{}", setup.machines);
+    let at_a_host = unwrapped(&setup.says(&["why", "late", "--api", &setup.mesh.node(2).api_url()]));
+    assert!(at_a_host.contains("Of this node's agents ") && !at_a_host.contains("agents 0 acted"), "{at_a_host}");
     plans(&setup);
     gathers(&setup);
     cascades(&setup);

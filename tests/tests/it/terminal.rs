@@ -44,6 +44,12 @@ fn work_and_pay(shell: &Shell) {
     shell.does("task run hello --key alice");
     says(shell, "why unpaid", "Requesters have paid 1 of");
     says(shell, "status", "FTNS for 1 task");
+    let opened: serde_json::Value = serde_json::from_str(&shell.does("task open hello --key alice --json")).unwrap();
+    let task = opened["escrow"].as_str().unwrap();
+    says(shell, &format!("why task {task}"), "It is open, with 0 of 1 part paid");
+    shell.does(&format!("task work {task} hello --unpaid --key alice"));
+    says(shell, &format!("why task {task}"), "has not paid for 1 part done");
+    says(shell, "why unpaid", "--duty host --key node");
     says(shell, &format!("why transaction {}", "5f".repeat(32)), "It is in no block");
 }
 

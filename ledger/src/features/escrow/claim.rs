@@ -184,11 +184,8 @@ pub(crate) fn file_claim(
     Ok(ends)
 }
 
-/// Whoever is checked only now and then answers for all the times it was not.
 fn check_bond(working: &Working<'_>, escrow: &Escrow, host: &AccountId) -> Result<(), Stop> {
-    let audit_ppm = u128::from(working.parameter(Parameter::AuditPpm).max(1));
-    let needed = u128::from(escrow.amount_per_part.0).saturating_mul(1_000_000).div_ceil(audit_ppm);
-    let needed = Uftns(u64::try_from(needed).unwrap_or(u64::MAX));
+    let needed = escrow.claim_bond(working.parameter(Parameter::AuditPpm));
     let record: BondRecord = working.read(&BondRecord::key(host))?.unwrap_or_default();
     let bonded = record.bonded.get(&StakeRole::Host).copied().unwrap_or_default();
     if bonded < needed {

@@ -72,6 +72,13 @@ impl Escrow {
         byte.is_some_and(|byte| byte & (1 << (part & 7)) != 0)
     }
 
+    /// What a host must have bonded to claim a part: whoever is checked only now and then answers for all the times it was not.
+    #[must_use]
+    pub fn claim_bond(&self, audit_ppm: u64) -> Uftns {
+        let needed = u128::from(self.amount_per_part.0).saturating_mul(1_000_000).div_ceil(audit_ppm.max(1).into());
+        Uftns(u64::try_from(needed).unwrap_or(u64::MAX))
+    }
+
     /// Refuses to pay for a part with a footprint whose charge the reserve does not hold.
     ///
     /// # Errors

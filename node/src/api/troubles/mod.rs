@@ -130,7 +130,8 @@ fn connection(status: &Status) -> Option<Trouble> {
 }
 
 fn unheard() -> Trouble {
-    let told = "this node's heartbeats have not been recorded lately, so its agents count as offline and get no work";
+    let told = "this node's heartbeats have not been recorded lately: it is cut off, or its sector is down. So its agents count as \
+                offline, and more nodes may be down than it knows";
     Trouble::new(Kind::Down, Warn, told).with_command(DOCTOR)
 }
 
@@ -141,8 +142,9 @@ fn outage(Outage { nodes, agents, stops_the_ledger, .. }: &Outage) -> Option<Tro
         (only, []) => (format!("node {only} is"), "it"),
         (last, others) => (format!("nodes {} and {last} are", others.join(", ")), "them"),
     };
+    let ledger = if *stops_the_ledger { ". Too few validators are left, so no block becomes final" } else { "" };
     let told = format!(
-        "{who} down, and with {them} {} of {} agents; whoever runs {them} should start {them} again, or try this there",
+        "{who} down, and with {them} {} of {} agents{ledger}; whoever runs {them} should start {them} again, or try this there",
         agents.part, agents.whole
     );
     Some(Trouble::new(Kind::Down, if *stops_the_ledger { Fail } else { Warn }, &told).with_command(DOCTOR))
@@ -154,7 +156,7 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Trouble> {
     let target = TimeMs(u64::try_from(event.at_us / 1_000).ok()?);
     (row.met == Some(false) && now.since_ms(target) < EVENT_NOTICE_MS).then(|| {
         let told = format!(
-            "at the last T only {} of {} agents acted in time (target {})",
+            "in the last held event only {} of {} agents acted in time (target {})",
             arrival.part,
             arrival.whole,
             row.target_text()
@@ -199,9 +201,13 @@ fn breaker(BreakerRow { scope, reason, is_by_hand, .. }: &BreakerRow) -> Trouble
 
 fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) -> Option<Trouble> {
     (*open > 0 || *quarantined > 0).then(|| {
-        let told = format!(
-            "conflicts that wait for an operator: {open}, of them urgent: {urgent}. Agents in quarantine: {quarantined}"
-        );
+        let counts = [
+            ("Conflicts that wait for an operator", open),
+            ("Of them urgent", urgent),
+            ("Agents in quarantine", quarantined),
+        ];
+        let told: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
+        let told = told.join(". ");
         Trouble::new(Kind::Conflict, if *urgent > 0 { Fail } else { Warn }, &told).with_command("mesh30k conflict list")
     })
 }

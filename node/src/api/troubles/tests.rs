@@ -95,7 +95,7 @@ fn an_outage_is_told_once_and_before_what_follows_from_it() {
         let (nodes, agents) = (vec![NodeId(3), NodeId(4)], Share { part: 150, whole: 600 });
         seen.outage = Outage { nodes, agents, stops_the_ledger: true, is_unheard: false };
     });
-    is_only(&found[..1], Fail, "Nodes 3 and 4 are down, and with them 150 of 600 agents.");
+    is_only(&found[..1], Fail, "Nodes 3 and 4 are down, and with them 150 of 600 agents. Too few validators are left");
     is_only(&found[1..], Fail, "No block");
 }
 

@@ -8,11 +8,11 @@ use mesh30k_api::events::EventReport;
 use mesh30k_api::troubles::TroubleKind::{Breaker, Clock, Down, Frozen, Mesh};
 use mesh30k_api::why::Explanation;
 use mesh30k_core::event::EventId;
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_core::time::TimeUs;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::count;
+use super::{count, missed};
 use crate::api::extract::Params;
 use crate::api::problem::ApiError;
 use crate::api::state::ApiState;
@@ -32,18 +32,31 @@ pub(super) async fn answer(
     State(state): State<ApiState>,
     Params(which): Params<WhichEvent>,
 ) -> Result<Json<Explanation>, ApiError> {
-    let arrival = &state.member()?.arrival;
+    let member = state.member()?;
     let report = match which.event {
-        Some(id) => arrival.report(id),
+        Some(id) => member.arrival.report(id),
         None => {
-            arrival.newest_reports(EVENTS_MAX).into_iter().find(|event| !event.at_once && event.state == "complete")
+            let mut newest = member.arrival.newest_reports(EVENTS_MAX).into_iter();
+            newest.find(|event| !event.at_once && event.state == "complete")
         }
     };
-    let missing = "this node has no report of such an event; only the node where it was started has, until it stops: name that with --api";
-    let report = report.ok_or_else(|| ApiError::not_found(missing))?;
-    let target = TimeMs(u64::try_from(report.at_us / 1_000).unwrap_or_default());
-    let mut why = Explanation { source: format!("event {} at {target}", report.event), ..Explanation::default() };
-    explain(&mut why, &report);
+    let mut why = Explanation::default();
+    let (event, target) = match (report, missed::gather(member, which.event).await) {
+        (Some(report), own) if own.as_ref().is_none_or(|own| own.target().0 <= report.at_us) => {
+            explain(&mut why, &report);
+            (report.event, TimeUs(report.at_us))
+        }
+        (_, Some(own)) => {
+            missed::explain(&mut why, &own);
+            (own.event(), own.target())
+        }
+        (_, None) => {
+            let missing =
+                "this node knows of no such event since its start; ask the node where it was started, with --api";
+            return Err(ApiError::not_found(missing));
+        }
+    };
+    why.source = format!("event {event} at {}", target.to_ms());
     for trouble in look(&state).troubles {
         if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
             why.fact(trouble.what, None);

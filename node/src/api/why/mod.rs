@@ -1,7 +1,9 @@
 //! Why things are as they are. Each question has a file: its handler gathers facts, and a pure `explain` judges them.
 
 mod late;
+mod missed;
 mod no_work;
+mod task;
 mod transaction;
 mod unpaid;
 mod vote;
@@ -24,12 +26,13 @@ pub(super) fn routes() -> Routes {
         .get("/v1/why/unpaid", unpaid::answer, "Why this node was not paid")
         .get("/v1/why/late", late::answer, "Why agents were late at T")
         .get("/v1/why/vote", vote::answer, "Whether a vote counted, and why not")
+        .get("/v1/why/task/{id}", task::answer, "Why a task waits")
         .get("/v1/why/transaction/{id}", transaction::answer, "What became of a transaction")
 }
 
 async fn not_ready(State(state): State<ApiState>) -> Json<Explanation> {
     let status = look(&state);
-    let mut why = begin(&status, |trouble| !status.not_ready.is_empty() && keeps_from_serving(trouble));
+    let mut why = begin(&status, keeps_from_serving);
     if status.not_ready.is_empty() {
         why.fact("This node is ready.", (!status.troubles.is_empty()).then_some("mesh30k status"));
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use mesh30k_api::conflicts::ConflictRow;
 use mesh30k_api::troubles::{Severity, Trouble, TroubleKind};
 use mesh30k_api::why::Explanation;
 use mesh30k_core::registry::{AgentState, Query, Record};
@@ -19,6 +20,10 @@ use crate::api::extract::Params;
 use crate::api::problem::ApiError;
 use crate::api::state::{ApiState, Member};
 use crate::api::status::look;
+use crate::conflicts::CaseFilter;
+
+/// The cases of an agent among which the one that holds it is looked for; open ones come first.
+const CASES_MAX: u16 = 64;
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -30,8 +35,10 @@ pub(super) struct WhichAgent {
 #[derive(Default)]
 struct Facts {
     is_disabled: bool,
-    /// Those that take tasks, as the registry has them.
+    /// Those that take tasks or are in quarantine, as the registry has them.
     agents: Vec<(AgentId, Option<AgentState>)>,
+    /// What keeps the first of them in quarantine.
+    conviction: Option<ConflictRow>,
     best: Option<Rank>,
     /// Parts done on this node that it remembers.
     done: usize,
@@ -75,12 +82,16 @@ pub(super) async fn answer(
         Some(agent) => Some(rank(member, agent).await),
         None => None,
     };
+    let conviction = match agents.iter().find(|(_, state)| *state == Some(AgentState::Quarantined)) {
+        Some((agent, _)) => conviction(member, *agent).await,
+        None => None,
+    };
     let (is_disabled, done) = (!member.tasks.is_enabled(), member.tasks.done_here().len());
-    explain(&mut why, &Facts { is_disabled, agents, best, done, offered, was_work_paid_today });
+    explain(&mut why, &Facts { is_disabled, agents, conviction, best, done, offered, was_work_paid_today });
     Ok(Json(why))
 }
 
-/// Those that are meant and take tasks.
+/// Those that are meant, and take tasks or are kept from everything.
 fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, ApiError> {
     let (roster, attached) = (member.mesh.roster(), member.attached.rows());
     let name_of =
@@ -94,8 +105,15 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
             "this node hosts no such agent; see `mesh30k agent list`, or ask its host with --api",
         ));
     }
-    own.retain(|agent| agent.capabilities.contains(Capabilities::COMPUTE) || name_of(agent).is_some());
+    let (registry, now) = (member.mesh.registry(), member.mesh.now());
+    let is_quarantined = |agent: &AgentRecord| registry.state(agent.id, now) == Some(AgentState::Quarantined);
+    own.retain(|it| it.capabilities.contains(Capabilities::COMPUTE) || name_of(it).is_some() || is_quarantined(it));
     Ok(own)
+}
+
+async fn conviction(member: &Member, agent: AgentId) -> Option<ConflictRow> {
+    let filter = CaseFilter { all: false, agent: Some(agent), limit: CASES_MAX };
+    member.conflicts.list(None, filter).await.ok()?.conflicts.into_iter().find(|row| row.case.quarantines())
 }
 
 async fn rank(member: &Member, agent: Arc<Record>) -> Rank {
@@ -114,11 +132,19 @@ fn explain(why: &mut Explanation, facts: &Facts) {
     }
     if facts.agents.is_empty() {
         return why.cause(
-            "No agent that takes tasks is here. Attach a program or a model.",
+            "No agent that takes tasks is among those meant. Attach a program or a model.",
             Some("mesh30k agent attach --help"),
         );
     }
     unfit(why, &facts.agents);
+    if let Some(row) = &facts.conviction {
+        let (conflict, id) = (&row.case.conflict, row.id());
+        let text = format!(
+            "Agent {} is there since {} for: {}. Until that is mended, or an operator releases it, it gets no tasks and no events.",
+            conflict.agent, conflict.at, conflict.observation
+        );
+        why.cause(text, Some(&format!("mesh30k conflict show {id}")));
+    }
     if facts.done > 0 {
         why.fact(format!("This node has done {} lately.", count(facts.done as u64, "task")), None);
     }

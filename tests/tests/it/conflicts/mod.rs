@@ -48,6 +48,10 @@ fn liars_are_quarantined_the_honest_are_not_and_no_conflict_is_lost() {
     assert!(matches!(wait_for(&mesh, &of(4), "upheld").case.conflict.observation, Observation::Paradox { .. }));
     assert!(matches!(wait_for(&mesh, &[lost], "released").case.conflict.observation, Observation::Context { .. }));
     wait_held(&mesh, &[probed, loud, cheat, forger]);
+    wait_until("its host says why it gets no work", MINUTE, || {
+        let said = shell.does(&format!("why no-work {probed} --api {}", mesh.node(2).api_url()));
+        if said.contains("$ mesh30k conflict show") { Ok(()) } else { Err(said) }
+    });
 
     set_fault(&mesh, 3, &[loud], None);
     let id = wait_for(&mesh, &[loud], "quarantined").id().to_string();
