@@ -15,7 +15,7 @@ export function show({ status: { conflicts, freezes, health, key_figures: figure
     ['Mode', freezes.length && health.mode === 'full' ? null : mode(health.mode ?? 'forming')],
     ['Frozen', some(freezes.map(({ scope }) => scopeName(scope)))],
     ['Cut off by a breaker', some(breakers) || 'nothing'],
-    ['Down', nodes(health.down) || 'no node'],
+    ['Confirmed down', nodes(health.down) || 'no node'],
     ['Conflicts', conflicts.logged ? `${count(conflicts.open)} open of ${count(conflicts.logged)}` : 'none'],
     ['In quarantine', conflicts.quarantined ? plural(conflicts.quarantined, 'agent') : null],
   ]);

@@ -43,7 +43,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
 
 /// What a running node goes through, in order; its clock is `ahead_ms` ahead of the network's.
 pub(crate) fn steps(status: &Status, ahead_ms: i64) -> [Finding; 4] {
-    [peers(status.peers), ledger(status, ahead_ms), registration(status), service(status)]
+    [peers(status), ledger(status, ahead_ms), registration(status), service(status)]
 }
 
 /// `is_known`: the node has taken this very file before, and does not stop for its age.
@@ -179,18 +179,26 @@ fn process(process: &Process) -> Finding {
     state.of("node", reason)
 }
 
-fn peers(peers: usize) -> Finding {
-    if peers == 0 {
-        return State::Wait.of("peers", "none is connected; the node keeps dialling");
-    }
-    State::Ok.of("peers", format!("{peers} connected"))
+fn peers(status: &Status) -> Finding {
+    let (state, reason) = match status.peers {
+        0 => (State::Wait, "none is connected; the node keeps dialling".to_owned()),
+        peers if fails(status, TroubleKind::Unreachable) => (
+            State::Wait,
+            format!("{peers} connected, but too little comes of them: this machine is cut off, or they stand still"),
+        ),
+        peers => (State::Ok, format!("{peers} connected")),
+    };
+    state.of("peers", reason)
+}
+
+fn fails(status: &Status, kind: TroubleKind) -> bool {
+    status.troubles.iter().any(|trouble| (trouble.kind, trouble.severity) == (kind, Severity::Fail))
 }
 
 fn ledger(status: &Status, ahead_ms: i64) -> Finding {
     let age = SpanMs(status.clock.0.saturating_sub_signed(ahead_ms).saturating_sub(status.final_time.0));
     let height = grouped(status.final_height.0);
     let ProtocolRow { version: needed, since, supported, .. } = status.protocol;
-    let lacks_quorum = status.troubles.iter().any(|it| (it.kind, it.severity) == (TroubleKind::Down, Severity::Fail));
     let (state, reason) = match &status.halted {
         Some(reason) => (State::Fail, format!("the chain is halted here: {reason}")),
         None if supported < needed => (State::Fail, format!("{} ({UPDATE})", Outdated { since, needed, supported })),
@@ -198,7 +206,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
             State::Wait,
             "no certified block or snapshot is here yet; if this lasts for minutes, ask the operators whether the validators run".to_owned(),
         ),
-        None if lacks_quorum => (
+        None if fails(status, TroubleKind::Down) => (
             State::Wait,
             format!("too many validators are down for a block to follow {height}, which is {age} old; `mesh30k status` names them"),
         ),

@@ -16,6 +16,8 @@ use crate::units::{carbon, energy};
 
 /// Changes of state, and proposals, that a summary has room for.
 const NEWEST: usize = 3;
+/// Three pauses of an idle chain.
+const IN_STEP_MS: u64 = 15_000;
 
 /// What a few lines are about.
 #[derive(Clone, Copy)]
@@ -183,7 +185,11 @@ impl Summary<'_> {
         let status = &self.state.status;
         let tip = match status.final_height.0 {
             0 => "no final block yet".to_owned(),
-            height => format!("block {} final {}", grouped(height), self.when(status.final_time)),
+            height => {
+                let is_recent = instant(self.state.now_us).since_ms(status.final_time) <= IN_STEP_MS;
+                let step = if is_recent { "in step" } else { "behind or stalled" };
+                format!("{step}: block {} final {}", grouped(height), self.when(status.final_time))
+            }
         };
         let leader = status.leader.map(|node| format!(", node {node} leads")).unwrap_or_default();
         let mut sentences = vec![format!("{tip}{leader}, {} waiting", count(status.pool, "transaction"))];
@@ -207,7 +213,7 @@ impl Summary<'_> {
             Mode::Full => "a freeze in force".to_owned(),
             _ => format!("mode {mode}"),
         };
-        format!("{service}, {} down, {breakers} open, {open} open", count(health.down.len(), "node"))
+        format!("{service}, {breakers} open, {open} open")
     }
 
     fn proposal(&self, row: &ProposalRow) -> String {

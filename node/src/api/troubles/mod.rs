@@ -29,6 +29,8 @@ const LOW_FUNDS: Uftns = Uftns(1_000);
 const NOTICE_MS: u64 = 14 * 24 * 3_600_000;
 /// An event that missed its target is named for so long, unless a better one follows.
 const EVENT_NOTICE_MS: u64 = 600_000;
+/// Three pauses of an idle chain.
+const SILENCE_MS: u64 = 15_000;
 const DOCTOR: &str = "mesh30k doctor";
 
 /// What a part of the node says is wrong, in a sentence.
@@ -74,7 +76,7 @@ pub(super) struct OwnAccount {
 /// The worst first, and causes before what follows from them; none when all is well.
 pub(super) fn troubles(status: &Status, symptoms: &Symptoms) -> Vec<Trouble> {
     let now = TimeMs(status.clock.0.saturating_add_signed(symptoms.clock_offset_us / 1_000));
-    let mut all: Vec<Trouble> = connection(status).into_iter().collect();
+    let mut all: Vec<Trouble> = connection(status, now).into_iter().collect();
     all.extend(symptoms.not_ready.iter().map(|complaint| complained(complaint, true)));
     all.extend(status.registration_failure.as_deref().map(|failure| {
         Trouble::new(Kind::NotReady, Wait, &format!("{failure}; leave the node running, it tries again"))
@@ -117,12 +119,20 @@ fn complained((kind, told): &Complaint, keeps_from_serving: bool) -> Trouble {
     }
 }
 
-fn connection(status: &Status) -> Option<Trouble> {
+fn connection(status: &Status, now: TimeMs) -> Option<Trouble> {
     // A validator that leads without a peer is a network of one.
     if status.peers == 0 && (status.node.is_none() || status.leader != status.node) {
         let severity = if status.not_ready.is_empty() { Fail } else { Wait };
         let told = "no peer is connected; the node keeps dialling. If this lasts, have its way out checked";
         return Some(Trouble::new(Kind::Unreachable, severity, told).with_command(DOCTOR));
+    }
+    // Connections outlive their silence by minutes. A node that hears anybody has blocks, agents, or a name for who is down.
+    let HealthReport { mode, active, counted, down, .. } = &status.health;
+    if mode.is_some() && *counted > 0 && *active == 0 && down.is_empty() && now.since_ms(status.final_time) > SILENCE_MS
+    {
+        let told = "nothing reaches this node, neither blocks nor news of any sector: it is cut off, or all others stand still; \
+                    have its way out checked first";
+        return Some(Trouble::new(Kind::Unreachable, Fail, told).with_command(DOCTOR));
     }
     let told =
         "others reach this node only over its own connections; to let other homes in, forward its port at the router";

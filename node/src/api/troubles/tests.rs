@@ -66,6 +66,18 @@ fn each_fault_is_told_once() {
 }
 
 #[test]
+fn a_node_that_hears_nobody_suspects_itself_before_the_mesh() {
+    let after = |silence_ms| {
+        found(|status, _, _| {
+            (status.health.mode, status.health.counted) = (Some(Mode::Emergency), 100);
+            status.final_time = TimeMs(NOW.0 - silence_ms);
+        })
+    };
+    is_only(&after(SILENCE_MS), Fail, "mode emergency");
+    is_only(&after(SILENCE_MS + 1)[..1], Fail, "Nothing reaches this node");
+}
+
+#[test]
 fn a_wrong_clock_is_named_and_falsifies_no_countdown() {
     let found = found(|status, seen, _| {
         (status.clock, seen.clock_offset_us) = (NOW.plus_ms(3_600_000), -3_600_000_000);

@@ -47,7 +47,7 @@ pub(super) async fn answer(
             (report.event, TimeUs(report.at_us))
         }
         (_, Some(own)) => {
-            missed::explain(&mut why, &own);
+            missed::explain(&mut why, &own, member.mesh.now());
             (own.event(), own.target())
         }
         (_, None) => {
@@ -58,7 +58,9 @@ pub(super) async fn answer(
     };
     why.source = format!("event {event} at {}", target.to_ms());
     for trouble in look(&state).troubles {
-        if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
+        if trouble.kind == Down && !why.causes.is_empty() {
+            why.cause(format!("{} That may be why.", trouble.what), None);
+        } else if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
             why.fact(trouble.what, None);
         }
     }

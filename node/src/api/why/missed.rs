@@ -46,7 +46,7 @@ pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Ow
     known.filter(|own| own.target() <= now && named.is_none_or(|id| id == own.event())).max_by_key(OwnPart::target)
 }
 
-pub(super) fn explain(why: &mut Explanation, own: &OwnPart) {
+pub(super) fn explain(why: &mut Explanation, own: &OwnPart, now: TimeUs) {
     match own {
         OwnPart::Heard(own) => heard(why, own),
         OwnPart::Unheard(_) => why.cause(
@@ -55,7 +55,12 @@ pub(super) fn explain(why: &mut Explanation, own: &OwnPart) {
             Some("mesh30k journal"),
         ),
     }
-    why.fact("This is about this node's agents alone; the node that started the event counts all.", None);
+    let age = SpanMs(now.since_us(own.target()).unsigned_abs() / 1_000);
+    let text = format!(
+        "That T was {age} ago. A later event that is not known here never reached this node, and any of its agents that were meant \
+         missed it. The node that started an event counts all agents."
+    );
+    why.fact(text, None);
 }
 
 fn heard(why: &mut Explanation, &Attendance { target, heard, thrown, on_time, unprepared, beside, .. }: &Attendance) {
@@ -95,7 +100,7 @@ mod tests {
         let said = |heard_ms: i64, unprepared, beside| {
             let (event, target, heard) = (EventId::new(TimeUs(0), &[0; 32]), TimeUs(0), TimeUs(heard_ms * 1_000));
             let own = Attendance { event, target, heard, thrown: false, on_time: 9, unprepared, beside };
-            causes(|why| explain(why, &OwnPart::Heard(own)))
+            causes(|why| explain(why, &OwnPart::Heard(own), target))
         };
         assert_eq!(said(-700, 0, 0), "");
         assert!(said(40, 3, 0).starts_with("This node heard of the event only 40 ms after T"));

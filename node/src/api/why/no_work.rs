@@ -169,6 +169,11 @@ fn explain(why: &mut Explanation, facts: &Facts) {
     } else {
         why.fact(text, None);
     }
+    if facts.agents.len() > 1 {
+        let text =
+            format!("That is the quickest of the {} here; others may be passed over. Name one:", facts.agents.len());
+        why.fact(text, Some("mesh30k why no-work AGENT"));
+    }
 }
 
 /// Those that the registry does not offer to anybody.

@@ -86,8 +86,10 @@ fn explain(why: &mut Explanation, Facts { id, status, deadline, parts, paid, don
         let who = if named.is_empty() { String::new() } else { format!(" Away: {}.", named.join(", ")) };
         why.cause(format!("No agent that can do it is active.{who}"), Some("mesh30k mesh agents --state offline"));
     } else if !named.is_empty() {
-        let text =
-            format!("If it asks for one of these by name, it waits in vain, for they are away: {}.", named.join(", "));
+        let text = format!(
+            "Its opener may have stopped asking. Or it asks by name for one of those that are away: {}.",
+            named.join(", ")
+        );
         why.cause(text, Some("mesh30k mesh agents --state offline"));
     }
     let able = count((active + absent.len()) as u64, "agent");
@@ -115,7 +117,7 @@ mod tests {
         assert_eq!(said(EscrowStatus::Open, 0, 3, &[None]), "");
         assert_eq!(said(EscrowStatus::Settled, 0, 0, &[]), "");
         assert_eq!(said(EscrowStatus::Open, 0, 0, &[Some("poet")]), "No agent that can do it is active. Away: poet.\n");
-        assert!(said(EscrowStatus::Open, 0, 1, &[Some("poet")]).ends_with("they are away: poet.\n"));
+        assert!(said(EscrowStatus::Open, 0, 1, &[Some("poet")]).ends_with("that are away: poet.\n"));
         assert_eq!(said(EscrowStatus::Open, 1, 0, &[Some("poet")]), "Its opener has not paid for 1 part done.\n");
         assert!(said(EscrowStatus::Refunded, 0, 1, &[]).contains("1 of 2 parts paid"));
     }

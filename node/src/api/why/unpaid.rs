@@ -132,7 +132,7 @@ fn owed(why: &mut Explanation, unpaid: &UnpaidPart, now: TimeMs, claim_takes: Sp
         (Some(_), _) => ("reviewers refused its claim".to_owned(), claims),
         (None, Some(until)) if until.since_ms(now) < claim_takes.0 => (
             format!(
-                "its requester has not paid, and may until {until}. It is too late to claim it: that takes {claim_takes}"
+                "its requester has not paid, and may until {until}. It can't be claimed, for a claim takes {claim_takes} and the task ends sooner"
             ),
             format!("mesh30k task show {escrow}"),
         ),
@@ -177,7 +177,7 @@ mod tests {
         assert!(said(0, Vec::new()).contains("done no task"));
         assert!(said(1, part(None, None)).contains("will not be paid"));
         assert!(said(1, part(Some(TimeMs(9)), None)).contains("can be claimed"));
-        assert!(said(1, part(Some(TimeMs(8)), None)).contains("too late to claim"));
+        assert!(said(1, part(Some(TimeMs(8)), None)).contains("can't be claimed"));
         assert!(said(1, short(Some(TimeMs(9)), None, 7)).contains("only with 0.000007 FTNS more bonded"));
         assert!(said(1, part(Some(TimeMs(9)), Some((ClaimStatus::Disputed, TimeMs(8))))).contains("reviewers have"));
     }
