@@ -126,12 +126,11 @@ fn connection(status: &Status, now: TimeMs) -> Option<Trouble> {
         let told = "no peer is connected; the node keeps dialling. If this lasts, have its way out checked";
         return Some(Trouble::new(Kind::Unreachable, severity, told).with_command(DOCTOR));
     }
-    // Connections outlive their silence by minutes. A node that hears anybody has blocks, agents, or a name for who is down.
-    let HealthReport { mode, active, counted, down, .. } = &status.health;
-    if mode.is_some() && *counted > 0 && *active == 0 && down.is_empty() && now.since_ms(status.final_time) > SILENCE_MS
-    {
-        let told = "nothing reaches this node, neither blocks nor news of any sector: it is cut off, or all others stand still; \
-                    have its way out checked first";
+    // Connections outlive their silence by minutes.
+    let HealthReport { mode, active, counted, .. } = &status.health;
+    if mode.is_some() && *counted > 0 && *active == 0 && now.since_ms(status.final_time) > SILENCE_MS {
+        let told = "nothing reaches this node, neither blocks nor word of any agent: it is cut off, or most others stand \
+                    still; have its way out checked first";
         return Some(Trouble::new(Kind::Unreachable, Fail, told).with_command(DOCTOR));
     }
     let told =

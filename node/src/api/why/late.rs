@@ -58,9 +58,7 @@ pub(super) async fn answer(
     };
     why.source = format!("event {event} at {}", target.to_ms());
     for trouble in look(&state).troubles {
-        if trouble.kind == Down && !why.causes.is_empty() {
-            why.cause(format!("{} That may be why.", trouble.what), None);
-        } else if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
+        if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
             why.fact(trouble.what, None);
         }
     }
@@ -91,7 +89,7 @@ fn explain(why: &mut Explanation, event: &EventReport) {
         ),
         (
             event.transit.saturating_sub(event.unattended),
-            "never answered: a host, a lead or a link failed on the way",
+            "never answered: a host, a lead or a link failed on the way. Asked the same, each host tells of its own",
             Some("mesh30k mesh agents --state offline"),
         ),
         (

@@ -71,7 +71,7 @@ fn heard(why: &mut Explanation, &Attendance { target, heard, thrown, on_time, un
         why.cause(text, Some("mesh30k doctor"));
     } else if thrown && unprepared.max(beside) > 0 {
         why.cause(
-            format!("{missed} here acted more than 10 ms from T: the event was thrown, so that is no fault."),
+            format!("{missed} here acted more than 10 ms from T: the event was thrown, so every delay shows, be it on the way or here."),
             None,
         );
     } else {
