@@ -1,4 +1,4 @@
-# `make` alone lists what there is. One cargo profile (dev) serves everything here, so nothing is compiled twice.
+# Run `make` to list the targets. The binary and the tests share the dev profile, so nothing is compiled twice.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -10,71 +10,86 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 MESH30K := $(TARGET)/debug/mesh30k
 DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
 CARGO := .tools/with-rocksdb.sh cargo
+STAGE := .tools/stage.sh
+CPUS = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
+# The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
+AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
+	CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: up
-up: build ## build what is missing, start a local mesh and watch it work (ARGS="--nodes 20 --agents 3000")
+up: build ## build, start a local mesh and run the demo (ARGS="--nodes 20 --agents 3000")
 	@$(MESH30K) testnet up $(ARGS)
 
 .PHONY: build
-build: ## install what the machine lacks (asks first) and build the binary
+build: ## install missing build tools (asks first) and build the binary
 	@.tools/setup.sh
 	@.tools/dependency-cache.sh restore
-	@echo "Building mesh30k. The first time takes some minutes (RocksDB once, then the crates); after that, seconds."
+	@echo "Building mesh30k. The first build compiles RocksDB and all dependencies, and takes several minutes."
 	@started=$$(date +%s); $(CARGO) build --locked --package mesh30k; echo "Built in $$(($$(date +%s) - started)) s: $(MESH30K)"
 	@.tools/dependency-cache.sh save
 
 .PHONY: test
-test: setup-tests verify ## format, lints, every test, then the whole main job once
-	@# Binary and tests in one go: whole-system tests start the binary, and the same features are compiled once.
-	@$(CARGO) build --locked --workspace --lib --bins --tests
+test: setup-tests verify ## check format, lints and rustdoc, run all tests, then run the demo once
+	@# Whole-system tests start the binary. Building it with the tests compiles each dependency with one set of features.
+	@$(STAGE) build $(CARGO) build --locked --workspace --lib --bins --tests
 	@.tools/dependency-cache.sh save
-	@# The gigabytes of the build go to the disk now, not while the first nodes wait for theirs.
-	@sync
-	@$(CARGO) nextest run --locked --workspace
-	@$(MESH30K) testnet up --once --json $(ARGS)
+	@$(STAGE) doctests $(CARGO) test --locked --workspace --exclude mesh30k-fuzz --doc
+	@# Flush the build output now, so that it does not delay the first nodes' writes.
+	@$(STAGE) sync sync
+	@# --tests skips building the examples, which clippy has checked. .config/nextest.toml explains the thread count.
+	@$(STAGE) tests $(CARGO) nextest run --locked --workspace --tests --profile full --test-threads $$((2 * $(CPUS)))
+	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
 
 .PHONY: soak
-soak: ## what takes too long for `make test`: strangers who do everything at once, homes that sleep (needs root)
+soak: ## run the tests that are too slow for `make test`, such as combined attacks and sleeping nodes (needs root)
 	@$(CARGO) build --locked --workspace --lib --bins --tests
-	@$(CARGO) nextest run --locked --workspace --run-ignored only --no-capture $(ARGS)
+	@$(CARGO) nextest run --locked --workspace --tests --profile soak --run-ignored only --no-capture $(ARGS)
+
+.PHONY: release-gate
+release-gate: ## run fault seeds 101 to 500 and ten minutes of fuzzing; `make release` requires this
+	@.tools/setup.sh
+	@# `make test` runs seeds 1 to 100. The arguments are the first seed and the count.
+	@$(CARGO) build --locked --workspace --example faults
+	@printf '%s\n' '101 200' '301 200' | $(STAGE) 'fault seeds' xargs -P 2 -L 1 $(TARGET)/debug/examples/faults
+	@# A fixed seed makes a failure reproducible. `make fuzz` uses a random one.
+	@SEED=1 $(STAGE) fuzzing .tools/fuzz.sh 10
 
 .PHONY: bench
-bench: ## measure something, beside what a user would take instead (ARGS="registry --runs 5"; ARGS=--help lists all)
+bench: ## run a benchmark and compare with alternatives (ARGS="registry --runs 5"; ARGS=--help lists them)
 	@$(CARGO) build --locked --release --package mesh30k --package mesh30k-bench
 	@$(TARGET)/release/mesh30k-bench $(ARGS)
 
 .PHONY: release
-release: ## archive, .deb, install script, bill of materials and checksums of this commit, in target/publish
-	@.tools/setup.sh
+release: release-gate ## build the archive, .deb, install script, SBOM and checksums of this commit in target/publish
 	@.tools/release/with-toolchain.sh .tools/release/build.sh
 
 .PHONY: try-release
-try-release: ## install what `make release` made on fresh systems, join a network, take the time (needs root; ARGS=SUITE)
+try-release: ## install the output of `make release` on fresh systems and time joining a network (needs root; ARGS=SUITE)
 	@tests/install/run.sh target/publish $(ARGS)
 
 .PHONY: sequence
-sequence: ## a million random ledger operations, audited after each (ARGS="STEPS SEED")
+sequence: ## run a million random ledger operations and audit after each (ARGS="STEPS SEED")
 	@cargo run --locked --release --package mesh30k-ledger --example sequence -- $(ARGS)
 
 .PHONY: roots
-roots: ## the same random history in debug and release, exported, restored: equal roots (ARGS="STEPS SEED")
+roots: ## check that debug and release builds compute the same state roots (ARGS="STEPS SEED")
 	@.tools/equal-roots.sh $(ARGS)
 
 .PHONY: growth
-growth: ## ten million transfers over a million accounts on RocksDB: disk, memory, times (ARGS="ACCOUNTS TRANSFERS DIRECTORY MINUTES")
-	@$(CARGO) run --locked --release --package mesh30k-chain --features rocksdb --example growth -- $(ARGS)
+growth: ## measure disk, memory and time for ten million transfers on RocksDB (ARGS="ACCOUNTS TRANSFERS DIRECTORY MINUTES")
+	@$(CARGO) run --locked --release --package mesh30k-chain-core --features rocksdb --example growth -- $(ARGS)
 
 .PHONY: fuzz
-fuzz: ## fuzz every decoder, coverage-guided, for so many minutes in all (ARGS="MINUTES TARGET...", by default 10 and all; SANITIZER=address)
+fuzz: ## fuzz the decoders with libFuzzer (ARGS="MINUTES TARGET...", default: 10 minutes for all; SANITIZER=address)
 	@.tools/fuzz.sh $(ARGS)
 
 .PHONY: faults
-faults: ## 500 lives of consensus and ledger under faults (ARGS="FIRST COUNT", or one SEED for its story)
-	@cargo run --locked --package mesh30k-chain --example faults -- $(ARGS)
+faults: ## simulate consensus and ledger under faults with 500 seeds (ARGS="FIRST COUNT", or one SEED for its trace)
+	@cargo run --locked --package mesh30k-chain-core --example faults -- $(ARGS)
 
 .PHONY: setup-tests
 setup-tests:
@@ -82,36 +97,38 @@ setup-tests:
 	@.tools/dependency-cache.sh restore
 
 .PHONY: verify
-verify: ## check format, lints and what the light crates depend on; writes nothing but build output
-	@cargo fmt --all --check
-	@cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
-	@.tools/light-crates.sh
-	@$(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
+verify: ## check format, lints, rustdoc and that the pure crates have no heavy dependencies
+	@$(STAGE) format cargo fmt --all --check
+	@$(STAGE) 'dependency rules' .tools/light-crates.sh
+	@$(STAGE) clippy $(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
+	@# Naming an example enables dev-dependencies, so features resolve as they did for clippy and nothing is checked twice.
+	@$(AS_CLIPPY) RUSTDOCFLAGS='--deny warnings' $(STAGE) rustdoc \
+		$(CARGO) doc --locked --workspace --exclude mesh30k-fuzz --no-deps --keep-going --lib --example lanes
 
 .PHONY: fmt
 fmt: ## format the code
 	@cargo fmt --all
-	@cargo fmt --manifest-path tests/fuzz/Cargo.toml
 
 .PHONY: lint
-lint: ## lints alone
+lint: ## run clippy only
 	@$(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
 
 .PHONY: deny
-deny: ## licences, bans, sources and security advisories of the dependencies, by cargo-deny
+deny: ## check licences, bans, sources and security advisories of dependencies with cargo-deny
 	@.tools/deny.sh --fetch
 
-.PHONY: openapi
-openapi: build ## write the description of the API into the book, after a change of it
+.PHONY: docs
+docs: build ## regenerate docs/openapi.json and the generated pages in docs/reference
 	@$(MESH30K) openapi >docs/openapi.json
+	@$(MESH30K) manual --markdown --out docs/reference
 
 .PHONY: book
-book: ## build the book into target/book, by mdbook
+book: ## build the documentation into target/book with mdbook
 	@command -v mdbook >/dev/null || { echo "mdbook is not installed; run: cargo install mdbook --locked"; exit 1; }
 	@mdbook build docs
 
 .PHONY: clean-data
-clean-data: ## delete the local networks (asks first); the build stays
-	@if [ ! -e "$(DATA)" ]; then echo "nothing at $(DATA)"; exit 0; fi; \
-	if [ "$${YES:-}" != 1 ]; then read -r -p "delete $(DATA) with every key in it? [y/N] " answer; [ "$$answer" = y ] || exit 1; fi; \
+clean-data: ## delete all local networks and their keys (asks first); keeps the build
+	@if [ ! -e "$(DATA)" ]; then echo "$(DATA) does not exist"; exit 0; fi; \
+	if [ "$${YES:-}" != 1 ]; then read -r -p "delete $(DATA) and all keys in it? [y/N] " answer; [ "$$answer" = y ] || exit 1; fi; \
 	rm -rf "$(DATA)"; echo "deleted $(DATA)"

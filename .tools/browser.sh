@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What the tests of the page run: Playwright, axe and TypeScript. Needs npm and Chromium; does nothing when all is there.
+# Installs the tools of the dashboard tests: Playwright, axe and TypeScript. Needs npm and Chromium. Does nothing if they are installed.
 set -euo pipefail
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/browser
 packages=(playwright-core@1.66.1 axe-core@4.14.1 typescript@5.9.3 openapi-typescript@7.13.0)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What checks a node's API and metrics from outside: schemathesis, and promtool from the path or out of Debian's package, which is
-# only unpacked, for installing it starts a server. Does nothing when both are there.
+# Installs schemathesis and promtool, which check a node's API and metrics. Does nothing if they are installed.
+# promtool comes from the PATH or from Debian's package. The package is only unpacked, because installing it starts a server.
 set -euo pipefail
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/checkers
 wanted=$(cksum <"${BASH_SOURCE[0]}")
@@ -19,7 +19,7 @@ bin/pip install --quiet --disable-pip-version-check schemathesis==4.32.5
 if promtool=$(command -v promtool); then
     ln -s "$promtool" bin/promtool
 else
-    # A package of its own from Debian 13 on.
+    # promtool is a separate package since Debian 13.
     download() { apt-get -qq download promtool 2>/dev/null || apt-get -qq -o APT::Sandbox::User=root download prometheus; }
     download || { apt-get -qq update && download; }
     dpkg-deb --fsys-tarfile prom*.deb | tar -x --strip-components 2 ./usr/bin/promtool

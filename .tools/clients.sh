@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What the tests of /mcp and /openai/v1 run, each from its makers or from conda-forge: the official clients for Python and
-# JavaScript, llama.cpp's server and a small model. Needs python3, npm and micromamba; does nothing when all is there.
+# Installs the tools of the /mcp and /openai/v1 tests: the official Python and JavaScript clients, llama.cpp's server and a small model.
+# Each comes from its publisher or from conda-forge. Needs python3, npm and micromamba. Does nothing if they are installed.
 set -euo pipefail
 tools=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 folder=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/clients
@@ -31,7 +31,7 @@ python/bin/pip install --quiet --no-compile --disable-pip-version-check \
 HF_HUB_DISABLE_PROGRESS_BARS=1 python/bin/python "$tools/small-model.py" smollm2.gguf
 wait "$others"
 
-# They start on this machine, and no test waits for Python to compile them.
+# Check that the tools start, and compile the Python modules now so that no test waits for that.
 llama/bin/llama-server --version 2>/dev/null
 PYTHONDONTWRITEBYTECODE='' python/bin/python -c 'import httpcore2, mcp, openai.resources.chat'
 echo "$wanted" >complete

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# Licences, bans, sources and known security advisories of all dependencies, by cargo-deny; rules: .deny.toml.
+# Checks licences, bans, sources and security advisories of all dependencies with cargo-deny. The rules are in .deny.toml.
 #
-#   .tools/deny.sh           exit code 1 when a rule is broken, 4 when the tool can't be had
-#   .tools/deny.sh --fetch   brings the database of advisories up to date first
+#   .tools/deny.sh           checks
+#   .tools/deny.sh --fetch   updates the RustSec advisory database first (needs network access)
 #
-# Advisories need RustSec's database, which only a network can bring. With one at hand they are checked; without, or when it is old,
-# that is said on stderr and the exit code is 3, so that nobody takes silence for safety. cargo-deny itself comes from conda-forge.
+# Exit codes: 1 if a rule is violated; 3 if the advisory database is missing or old; 4 if cargo-deny cannot be installed from conda-forge.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -22,22 +21,22 @@ if command -v cargo-deny >/dev/null; then
 else
     deny="$tool/bin/cargo-deny"
     if [ ! -x "$deny" ] && ! micromamba create --yes --quiet --prefix "$tool" --channel conda-forge "cargo-deny=$version" >&2; then
-        say "NOTHING was CHECKED: cargo-deny is not here and micromamba could not bring it; run: cargo install cargo-deny --locked"
+        say "NOTHING was CHECKED: cargo-deny is missing and micromamba could not install it; run: cargo install cargo-deny --locked"
         exit "$no_tool"
     fi
 fi
 
-# Its own exit codes are sums of what failed, 3 and 4 among them.
+# cargo-deny's own exit code is a bit mask and can be 3 or 4, so map every failure to 1.
 check() { "$deny" --offline --locked --log-level error check --config .deny.toml --hide-inclusion-graph "$@" || exit 1; }
 
 cargo fetch --locked --quiet
 check bans licenses sources
 if [ "${1:-}" = --fetch ]; then
-    "$deny" fetch --config .deny.toml db || say "the database of advisories could not be fetched; going on with the one that is here, if any"
+    "$deny" fetch --config .deny.toml db || say "cannot fetch the advisory database; using the local copy, if there is one"
 fi
 database=$(find "$databases" -mindepth 1 -maxdepth 1 -name 'advisory-db-*' 2>/dev/null | head -n 1 || true)
 if [ -z "$database" ]; then
-    say "advisories were NOT CHECKED: there is no database in $databases; run \`make deny\` where there is a network"
+    say "advisories were NOT CHECKED: there is no database in $databases; run \`make deny\` with network access"
     exit "$not_checked"
 fi
 check advisories
@@ -45,6 +44,6 @@ made=$(git -C "$database" log -1 --format=%ct)
 days=$((($(date +%s) - made) / 86400))
 say "advisories checked as of $(date -d "@$made" +%F), $days days ago"
 if [ "$days" -gt "$days_max" ]; then
-    say "nothing newer was CHECKED: run \`make deny\` where there is a network"
+    say "newer advisories were NOT CHECKED: run \`make deny\` with network access"
     exit "$not_checked"
 fi

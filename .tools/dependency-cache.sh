@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Shares compiled dependencies between clones on this machine, so that a clean checkout compiles only the workspace's own crates.
+# Shares compiled dependencies between clones on this machine, so that a clean checkout compiles only the workspace crates.
 #
-#   .tools/dependency-cache.sh restore   before a build: puts into the target folder what the cache has and it lacks
-#   .tools/dependency-cache.sh save      after a build: puts into the cache what is new
+#   .tools/dependency-cache.sh restore   before a build: copies missing files from the cache to the target directory
+#   .tools/dependency-cache.sh save      after a build: copies new files to the cache
 #
-# One cache for each lock file, compiler and set of profiles. The workspace's own crates are never kept: cargo tells them apart by
-# path and time alone, and would take one clone's for another's. Without the cache everything builds as well.
-# Knobs: CARGO_TARGET_DIR, XDG_CACHE_HOME; MESH30K_DEPENDENCY_CACHE=off.
+# The cache key covers the lock file, the compiler and the profiles. Workspace crates are never cached: cargo identifies them only by
+# path and modification time, and would confuse two clones. The cache is optional.
+# Environment: CARGO_TARGET_DIR, XDG_CACHE_HOME; MESH30K_DEPENDENCY_CACHE=off disables the cache.
 set -euo pipefail
 
 caches_kept=2
@@ -14,7 +14,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 [ "${MESH30K_DEPENDENCY_CACHE:-on}" != off ] || exit 0
 
-# Sources that stand in the place of published crates count as dependencies: the key holds their bytes.
+# Patched crates count as dependencies, so the key covers their source.
 replaced=consensus/base2histogram
 key=$({
     rustc --version --verbose
@@ -28,16 +28,16 @@ cache="$caches/$key"
 target="${CARGO_TARGET_DIR:-target}/debug"
 stamp="$target/.dependencies-from"
 
-# What a folder of cargo's holds for dependencies: not the workspace's own crates, whose names begin with mesh30k, nor its programs,
-# the only ones that lie beside the libraries.
+# Lists the dependency files in one of cargo's directories. Skips workspace crates (mesh30k*), and in `deps` everything that is not
+# a library.
 units() {
     local name=(! -name 'mesh30k*')
     [ "$(basename "$1")" != deps ] || name=(-name 'lib*' ! -name 'libmesh30k*')
     (cd "$1" && find . -mindepth 1 -maxdepth 1 "${name[@]}" -printf '%f\n' | sort)
 }
 
-# Copies what `to` lacks. Each file arrives whole, by renaming, and fingerprints come last: cargo believes no unit without one,
-# so a copy that was broken off leaves nothing wrong behind. Libraries are linked where that is possible: none is ever changed in place.
+# Copies the files that `to` lacks. Each is renamed into place, and fingerprints come last. Cargo ignores a unit without a fingerprint,
+# so an interrupted copy is harmless. Libraries are hard-linked where possible, because cargo never modifies one in place.
 transfer() {
     local from=$1 to=$2 folder staging
     mkdir -p "$to"
@@ -58,19 +58,19 @@ transfer() {
 case "${1:-}" in
 restore)
     [ -d "$cache" ] && [ "$(cat "$stamp" 2>/dev/null)" != "$key" ] || exit 0
-    # Older than what was made of them, as in the clone that built them.
+    # Make the patched sources older than their cached artefacts, or cargo would rebuild them.
     find "$replaced" -type f -exec touch -d 2020-01-01 {} + 2>/dev/null || true
     mkdir -p "$target"
     transfer "$cache" "$(cd "$target" && pwd)"
     touch "$cache"
     echo "$key" >"$stamp"
-    echo "dependencies: taken from $cache" >&2
+    echo "dependencies: restored from $cache" >&2
     ;;
 save)
     [ -d "$target/.fingerprint" ] || exit 0
     mkdir -p "$caches"
     exec 9>"$caches/.lock"
-    flock --nonblock 9 || exit 0 # another clone is saving the same
+    flock --nonblock 9 || exit 0 # another clone is saving
     rm -rf "$caches"/*/.transfer.*
     transfer "$(cd "$target" && pwd)" "$cache"
     touch "$cache"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# The same random history in a debug and in a release build: equal state roots, or a failure that says both.
+# Runs the same random history in a debug and a release build, and fails if the state roots differ.
 #   .tools/equal-roots.sh [STEPS [SEED]]
-# Each run compares its state with copies of it: written and read again, exported and imported, taken from a snapshot.
+# Each run also compares its state with copies made by serialisation, by export and import, and by snapshot.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -16,4 +16,4 @@ if [ -z "$debug" ] || [ "$debug" != "$release" ]; then
     printf 'equal-roots: debug gives "%s", release gives "%s"\n' "$debug" "$release" >&2
     exit 1
 fi
-echo "state root $debug after $steps steps with seed $seed, debug and release alike"
+echo "state root $debug after $steps steps with seed $seed, equal in debug and release"

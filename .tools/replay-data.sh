@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Makes the data files of the product from the full sets they are samples of; same input, same bytes.
+# Generates the product's data files by sampling the full data sets. The output is reproducible.
 #
 #   .tools/replay-data.sh FOLDER     FOLDER holds latency-seattle, latency-planetlab, latency-cities, latency-aws,
 #                                    churn-tor, workload-azure-llm, workload-cluster, carbon-hourly-us, carbon-annual-owid,
 #                                    carbon-annual-electricitymaps and countries
 #
-# Written: node/core/data/{seattle,planetlab,cities,aws}.csv.gz, testnet/sim/data/{churn,arrivals}.csv.gz,
+# Output: testnet/emulator/data/{seattle,planetlab,cities,aws}.csv.gz, testnet/sim/data/{churn,arrivals}.csv.gz,
 # ledger/data/{carbon_intensity,countries}.csv, ledger/odbl/data/zones.csv,
-# testnet/data/{carbon_hourly_us,llm_requests,cluster_jobs}.csv.gz. Formats, sources and licences: the README.md beside each.
-# A sample is every k-th row in the order of the source, so it leans towards no kind of link.
+# testnet/data/{carbon_hourly_us,llm_requests,cluster_jobs}.csv.gz. Formats, sources and licences: see the README.md next to each.
+# A sample takes every k-th row in source order, so it favours no kind of link.
 set -euo pipefail
 export LC_ALL=C
 
@@ -24,7 +24,7 @@ from=$1
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-mkdir -p "$root/node/core/data" "$root/ledger/data" "$root/ledger/odbl/data" "$root/testnet/data" "$root/testnet/sim/data"
+mkdir -p "$root/testnet/emulator/data" "$root/ledger/data" "$root/ledger/odbl/data" "$root/testnet/data" "$root/testnet/sim/data"
 
 # Keeps exactly $1 lines of stdin, evenly spread.
 every_kth() {
@@ -37,7 +37,7 @@ every_kth() {
 # header NAME COUNT: series_id,kind,NAME1..NAMEn
 header() { awk -v n="$2" -v name="$1" 'BEGIN { printf "series_id,kind"; for (i = 1; i <= n; i++) printf ",%s%d", name, i; print "" }'; }
 
-# Seattle: a link whose series has a zero (shorter than 10 ms or not measured: the source does not say) is left out.
+# Seattle: skip links whose series contains a zero. The source does not say whether zero means under 10 ms or not measured.
 seattle() {
     header sample 172
     gzip -dc "$from/latency-seattle/rtt_ms_slices_001_172.csv.gz" | awk -F, '
@@ -64,27 +64,27 @@ cities() {
         every_kth "$city_pairs"
 }
 
-# Distances between regions and within them, all of them: the set is small.
+# Latencies between and within regions. The set is small, so keep all of it.
 aws() {
     echo "series_id,kind,p50_ms,p90_ms"
     awk -F, 'NR > 1 { print "aws-" $1 ">" $2 ",rtt_ms_quantiles," $3 "," $4 }' "$from/latency-aws/regions.csv"
 }
 
-# Sessions of every k-th node of the trace, whole.
+# All sessions of every k-th node in the trace.
 churn() {
     gzip -dc "$from/churn-tor/sessions_2019-11.csv.gz" | awk -F, 'NR > 1 { print $1 }' | sort -un | every_kth "$churn_nodes" >"$scratch/nodes"
     echo "node,up_from_h,up_to_h"
     gzip -dc "$from/churn-tor/sessions_2019-11.csv.gz" | awk -F, 'NR == FNR { keep[$1] = 1; next } FNR > 1 && ($1 in keep)' "$scratch/nodes" -
 }
 
-# The first requests as distances between them, with the size of the answer.
+# The first requests, as inter-arrival times with response sizes.
 arrival_gaps() {
     echo "gap_ms,generated_tokens"
     gzip -dc "$from/workload-azure-llm/conv_first70pct.csv.gz" |
         awk -F, -v want="$arrivals" 'NR > 2 && NR <= want + 2 { printf "%.1f,%d\n", $1 - last, $3 } NR > 1 { last = $1 }'
 }
 
-# Batch jobs of two clusters, whole, that arrive in the first days.
+# All batch jobs that arrive at two clusters in the first days.
 cluster_jobs() {
     echo "trace,arrival_s,length_s,cpus"
     for trace in azure_vm alibaba_pai; do
@@ -103,7 +103,7 @@ carbon_intensity() {
         "$from/countries/countries.csv" "$from/carbon-annual-owid/carbon_intensity_2000_2022.csv" | sort
 }
 
-# Facts the access and the vulnerable list follow from; names may hold quoted commas, so columns are counted from the end.
+# Inputs of the access list and the vulnerability list. Names may contain quoted commas, so count columns from the end.
 countries() {
     echo "country,independent,ldc,sids,developing,income,g77,vulnerability_ppm"
     awk -F, 'NR > 1 { at = NF - 26
@@ -111,7 +111,7 @@ countries() {
             $(at + 13), $(at + 14), $(at + 16) == "" ? "" : int($(at + 16) * 1000000 + 0.5) }' "$from/countries/countries.csv" | sort
 }
 
-# The latest year of each zone, parts of countries included.
+# The latest year of each zone, including zones within countries.
 zones() {
     echo "zone,mg_co2e_per_kwh,renewable_ppm,carbon_free_ppm,year"
     awk -F, 'NR > 1 && $(NF - 3) >= year[$1] { year[$1] = $(NF - 3); mg[$1] = $(NF - 2) * 1000; green[$1] = $(NF - 1); free[$1] = $NF }
@@ -119,10 +119,10 @@ zones() {
         "$from/carbon-annual-electricitymaps/zones_2021_2023.csv" | sort
 }
 
-seattle | gzip -9n >"$root/node/core/data/seattle.csv.gz"
-planetlab | gzip -9n >"$root/node/core/data/planetlab.csv.gz"
-cities | gzip -9n >"$root/node/core/data/cities.csv.gz"
-aws | gzip -9n >"$root/node/core/data/aws.csv.gz"
+seattle | gzip -9n >"$root/testnet/emulator/data/seattle.csv.gz"
+planetlab | gzip -9n >"$root/testnet/emulator/data/planetlab.csv.gz"
+cities | gzip -9n >"$root/testnet/emulator/data/cities.csv.gz"
+aws | gzip -9n >"$root/testnet/emulator/data/aws.csv.gz"
 churn | gzip -9n >"$root/testnet/sim/data/churn.csv.gz"
 arrival_gaps | gzip -9n >"$root/testnet/sim/data/arrivals.csv.gz"
 carbon_intensity >"$root/ledger/data/carbon_intensity.csv"
@@ -131,5 +131,5 @@ zones >"$root/ledger/odbl/data/zones.csv"
 cluster_jobs | gzip -9n >"$root/testnet/data/cluster_jobs.csv.gz"
 install -m 644 "$from/workload-azure-llm/conv_first70pct.csv.gz" "$root/testnet/data/llm_requests.csv.gz"
 install -m 644 "$from/carbon-hourly-us/hourly_2022_jan_aug_6ba.csv.gz" "$root/testnet/data/carbon_hourly_us.csv.gz"
-ls -l "$root"/node/core/data/*.gz "$root"/testnet/sim/data/*.gz "$root"/ledger/data/*.csv "$root"/ledger/odbl/data/*.csv \
+ls -l "$root"/testnet/emulator/data/*.gz "$root"/testnet/sim/data/*.gz "$root"/ledger/data/*.csv "$root"/ledger/odbl/data/*.csv \
     "$root"/testnet/data/*.gz

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# Builds the RocksDB of the pinned librocksdb-sys crate once, as a static library, and keeps it under the user's cache.
+# Builds RocksDB from the pinned librocksdb-sys crate once, as a static library in the user's cache directory.
 #
-#   .tools/rocksdb-prebuild.sh          build it unless it is there; progress on stderr, nothing on stdout
-#   .tools/rocksdb-prebuild.sh --env    the same, then print the variables cargo needs; use: eval "$(... --env)"
+#   .tools/rocksdb-prebuild.sh          builds it unless it is cached; prints progress to stderr
+#   .tools/rocksdb-prebuild.sh --env    also prints the variables that cargo needs; use: eval "$(... --env)"
 #
-# The crate would compile more than 300 files one by one; unity chunks (many sources in one unit) parse each header
-# once and take a fraction of the time. Defines and flags are those of the crate's build.rs for linux with the feature lz4.
-# Without this library `cargo build` works as well: the crate then compiles RocksDB itself.
-# Knobs: CXX (compiler), MESH30K_MARCH (for other machines than this one), MESH30K_JOBS (parallel units), XDG_CACHE_HOME.
+# The crate compiles more than 300 files one by one. This unity build puts many sources into each unit, so it parses each header far less
+# often. Defines and flags match the crate's build.rs for Linux with the lz4 feature. `cargo build` also works without this script.
+# Environment: CXX, MESH30K_MARCH (build for other machines), MESH30K_JOBS (parallel units), XDG_CACHE_HOME.
 set -euo pipefail
 
 chunks=24
@@ -17,14 +16,14 @@ cxx=${CXX:-c++}
 say() { printf 'rocksdb: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 
-# One unit; run by xargs as a child of the build below. 255 makes xargs stop starting further units.
+# Compiles one unit. xargs below runs this in a separate process; exit code 255 stops it from starting more.
 compile_unit() {
     local unit=$1 log="$BUILD_DIR/$1.log"
     # shellcheck disable=SC2086 # FLAGS is a list of words
     if ! $CXX_COMMAND $FLAGS -c "$BUILD_DIR/$unit.cc" -o "$BUILD_DIR/$unit.o" >"$log" 2>&1; then
-        [ -d "$BUILD_DIR" ] || exit 255 # the build was stopped meanwhile
+        [ -d "$BUILD_DIR" ] || exit 255 # the build was interrupted
         cp "$log" "$FAILED_LOG"
-        printf 'rocksdb: unit %s does not compile; the compiler says (%s):\n' "$unit" "$FAILED_LOG" >&2
+        printf 'rocksdb: unit %s does not compile; compiler output (%s):\n' "$unit" "$FAILED_LOG" >&2
         head -n 20 "$FAILED_LOG" >&2
         exit 255
     fi
@@ -52,8 +51,8 @@ fi
 command -v "$cxx" >/dev/null || die "no C++ compiler '$cxx'; run .tools/setup.sh"
 
 version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); print }' "$root/Cargo.lock")
-[ -n "$version" ] || die "Cargo.lock names no librocksdb-sys"
-# Name, version and target: a library made by another compiler must never be linked by mistake.
+[ -n "$version" ] || die "Cargo.lock does not list librocksdb-sys"
+# The cache path includes the compiler's name, version and target, so that another compiler's library is never linked.
 compiler_id=$("$cxx" --version | head -n 1 | tr -cs 'A-Za-z0-9._' '-' | cut -c 1-48 | sed 's/-*$//')-$("$cxx" -dumpmachine)
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k"
 target="$cache/rocksdb-$version-$compiler_id${MESH30K_MARCH:+-$MESH30K_MARCH}"
@@ -91,7 +90,7 @@ lz4_dir=$(crate_dir lz4-sys)
 [ -f "$source_dir/rocksdb_lib_sources.txt" ] || die "no RocksDB source in '$source_dir'"
 [ -f "$lz4_dir/liblz4/lib/lz4.h" ] || die "no lz4.h in '$lz4_dir/liblz4/lib'"
 
-# Holding the lock, so whatever is left here is of a run that was killed.
+# We hold the lock, so any build directory was left by a killed run.
 rm -rf "$cache"/.building.*
 BUILD_DIR=$(mktemp -d "$cache/.building.XXXXXX")
 compilers=
@@ -102,17 +101,17 @@ FLAGS="-std=c++20 -O2 -fPIC -w -include cstdint -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNE
 FLAGS="$FLAGS -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT"
 FLAGS="$FLAGS -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT"
 if [ -n "${MESH30K_MARCH:-}" ]; then
-    # For a release: nothing of this machine gets in, and the linker can leave out what is never called.
+    # For a release: keep local paths out of the library, and let the linker drop unused code.
     FLAGS="$FLAGS -march=$MESH30K_MARCH -ffile-prefix-map=$source_dir/= -ffunction-sections -fdata-sections"
 else
-    # CRC32C in hardware; the library stays on the machine that built it, so its processor decides.
+    # Use hardware CRC32C if this CPU has it. The library never leaves this machine.
     for pair in sse4_2:-msse4.2 pclmulqdq:-mpclmul; do
         if grep -qw "${pair%%:*}" /proc/cpuinfo; then FLAGS="$FLAGS ${pair#*:}"; fi
     done
 fi
 FLAGS="$FLAGS -I$source_dir/rocksdb/include -I$source_dir/rocksdb -I$source_dir -I$lz4_dir/liblz4/lib"
 
-# Neighbouring sources go together, in the order of the list; build_version.cc comes from the crate, not from RocksDB.
+# Group consecutive sources into units. build_version.cc comes from the crate, not from RocksDB.
 sources=$(grep -v '^util/build_version.cc$' "$source_dir/rocksdb_lib_sources.txt" | grep -c .)
 grep -v '^util/build_version.cc$' "$source_dir/rocksdb_lib_sources.txt" | grep . |
     awk -v n="$chunks" -v total="$sources" -v dir="$BUILD_DIR" -v src="$source_dir/rocksdb" '{
@@ -131,14 +130,14 @@ STARTED=$(date +%s)
 FAILED_LOG="$cache/rocksdb-failed.log"
 CXX_COMMAND=$cxx
 export BUILD_DIR FLAGS UNITS STARTED FAILED_LOG CXX_COMMAND
-say "building $version ($sources sources in $UNITS units, $jobs at a time; minutes, and only once): $target"
+say "building $version ($sources sources in $UNITS units, $jobs at a time; this takes minutes, but only once): $target"
 find "$BUILD_DIR" -name '*.cc' -printf '%f\n' | sed 's/\.cc$//' | sort >"$BUILD_DIR/units"
-# A process group of its own, so that a signal ends every compiler at once; without the lock, which ends with this script.
+# Use a separate process group, so that one signal stops all compilers. They must not inherit the lock.
 set -m
 xargs -P "$jobs" -I{} "${BASH_SOURCE[0]}" --compile-unit {} <"$BUILD_DIR/units" 9>&- &
 compilers=$!
 set +m
-wait "$compilers" || die "not built; the log of the failed unit: $FAILED_LOG"
+wait "$compilers" || die "the build failed; see $FAILED_LOG"
 compilers=
 
 mkdir "$BUILD_DIR/out"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Finds what this machine lacks to build mesh30k, names it and, where apt is the package manager, installs it.
+# Lists the build tools that are missing on this machine, and installs them if the package manager is apt.
 #
-#   .tools/setup.sh           what a build needs: C++ compiler, libclang and its headers, make, cargo
-#   .tools/setup.sh --tests   the tests' runner, cargo-nextest, on Linux iproute2 for network namespaces, minisign and hledger, as well
+#   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and cargo
+#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux iproute2 and nftables
 #
-# Asks before it installs, unless CI=true or YES=1. On other systems it prints the line to run and stops.
+# Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
 set -euo pipefail
 
 rust_wanted=1.95
@@ -20,7 +20,7 @@ esac
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
-# bindgen loads libclang at build time and needs the headers that belong to it (stddef.h and friends).
+# bindgen loads libclang at build time and needs its built-in headers, such as stddef.h.
 has_libclang() {
     local pattern library=no headers=no
     for pattern in "${LIBCLANG_PATH:-/nonexistent}" /usr/lib/llvm-*/lib /usr/lib/*-linux-gnu /usr/lib64 /usr/lib /usr/local/lib \
@@ -32,19 +32,19 @@ has_libclang() {
     [ "$library" = yes ] && [ "$headers" = yes ]
 }
 
-missing=()    # what a person reads
-packages=()   # what apt is told
+missing=()    # descriptions for the user
+packages=()   # apt package names
 lacks() { missing+=("$1"); packages+=("${@:2}"); }
 has "${CXX:-c++}" || lacks "a C++ compiler (for RocksDB)" g++
 has cc || lacks "a C compiler (for lz4 and the linker)" gcc libc6-dev
 has_libclang || lacks "libclang with its headers (for the RocksDB bindings)" libclang-dev
 has make || lacks "make" make
-# Only Linux has network namespaces; elsewhere, and without root, that one test says that it is skipped.
+# Only Linux has network namespaces. Elsewhere, or without root, the tests that need them report that they are skipped.
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip (for tests in network namespaces)" iproute2; fi
-if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for routers in them)" nftables; fi
-if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (signs the releases that tests update to)" minisign; fi
+if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for tests with NAT routers)" nftables; fi
+if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
 
-# A test shows the journal to hledger. Should it not be had, that test alone cannot run, and says so.
+# One test checks the exported journal with hledger. Without hledger, only that test cannot run.
 want_hledger=no
 if [ "$want_tests" = yes ] && ! has hledger; then want_hledger=yes; fi
 
@@ -62,15 +62,15 @@ agreed() {
     if [ "${CI:-}" = true ] || [ "${YES:-}" = 1 ]; then return 0; fi
     [ -t 0 ] || return 1
     local answer
-    read -r -p "setup: go on? [y/N] " answer
+    read -r -p "setup: continue? [y/N] " answer
     case "$answer" in y | Y | yes) return 0 ;; *) return 1 ;; esac
 }
 
 if [ ${#missing[@]} -gt 0 ]; then
-    say "this machine lacks:"
+    say "these tools are missing:"
     for item in "${missing[@]}"; do say "  - $item"; done
     if has apt-get; then
-        say "to install by apt: ${packages[*]}"
+        say "packages to install with apt: ${packages[*]}"
         agreed || die "nothing was installed; run with YES=1, or run: apt-get install ${packages[*]}"
         as_root apt-get update -q >&2
         as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}" >&2
@@ -80,14 +80,14 @@ if [ ${#missing[@]} -gt 0 ]; then
     elif has brew; then
         die "run this, then try again: xcode-select --install; brew install llvm make minisign"
     else
-        die "install them by this system's package manager, then try again"
+        die "install them with your package manager, then try again"
     fi
 fi
 
 if [ "$want_hledger" = yes ]; then
-    say "this machine lacks hledger (a test shows it the ledger's journal)"
+    say "hledger is missing (a test uses it to check the exported journal)"
     if ! has apt-get; then
-        say "install it by this system's package manager or from https://hledger.org; until then, set MESH30K_WITHOUT_HLEDGER=1 for tests"
+        say "install it with your package manager or from https://hledger.org; until then, set MESH30K_WITHOUT_HLEDGER=1 for tests"
     elif ! agreed; then
         say "hledger was not installed; run: apt-get install hledger, or set MESH30K_WITHOUT_HLEDGER=1 for tests"
     else
@@ -99,17 +99,17 @@ fi
 if ! has cargo && [ -x "$HOME/.cargo/bin/cargo" ]; then
     die "cargo is in $HOME/.cargo/bin, which is not on the PATH; run: . \"$HOME/.cargo/env\""
 fi
-has cargo || die "this machine lacks cargo (Rust $rust_wanted or later); a distribution's own is mostly older: install it from https://rustup.rs"
-# `rustc --version` answers "rustc 1.95.0 (...)".
+has cargo || die "cargo is missing (Rust $rust_wanted or later); distribution packages are usually too old, so install it from https://rustup.rs"
+# `rustc --version` prints "rustc 1.95.0 (...)".
 rust_found=$(rustc --version | cut -d ' ' -f 2)
 if [ "$(printf '%s\n%s\n' "$rust_wanted" "$rust_found" | sort -V | head -n 1)" != "$rust_wanted" ]; then
-    die "Rust $rust_wanted or later is needed, this is $rust_found; run: rustup update stable"
+    die "Rust $rust_wanted or later is required, but found $rust_found; run: rustup update stable"
 fi
 if [ "$want_tests" = yes ]; then
-    cargo fmt --version >/dev/null 2>&1 || die "this machine lacks rustfmt; run: rustup component add rustfmt"
-    cargo clippy --version >/dev/null 2>&1 || die "this machine lacks clippy; run: rustup component add clippy"
+    cargo fmt --version >/dev/null 2>&1 || die "rustfmt is missing; run: rustup component add rustfmt"
+    cargo clippy --version >/dev/null 2>&1 || die "clippy is missing; run: rustup component add clippy"
     if ! cargo nextest --version >/dev/null 2>&1; then
-        say "this machine lacks cargo-nextest (the tests' runner); to run: cargo install cargo-nextest --locked (some minutes)"
+        say "cargo-nextest (the test runner) is missing; 'cargo install cargo-nextest --locked' takes a few minutes"
         agreed || die "nothing was installed; run with YES=1, or run: cargo install cargo-nextest --locked"
         cargo install cargo-nextest --locked >&2
     fi

@@ -1,6 +1,6 @@
-"""Fetches SmolLM2-135M-Instruct (Apache-2.0) from its makers and writes it as GGUF, for the tests: small-model.py FILE
+"""Downloads SmolLM2-135M-Instruct (Apache-2.0) from its publisher and converts it to GGUF for the tests: small-model.py FILE
 
-llama.cpp's own converter needs PyTorch, a gigabyte for renaming the tensors of one model.
+llama.cpp's own converter is not used because it needs PyTorch, a 1 GB download.
 """
 
 import json
@@ -52,7 +52,7 @@ def add_tensors(writer, config, folder):
         halves = numpy.frombuffer(data[start + begin : start + end], "<u2")
         values = (halves.astype("u4") << 16).view("f4").reshape(tensor["shape"])
         if ".q_proj." in name or ".k_proj." in name:
-            # llama.cpp rotates neighbouring rows of a head, the original its two halves.
+            # llama.cpp's rotary embedding pairs adjacent rows of a head; the original pairs its two halves.
             values = values.reshape(-1, 2, head // 2, values.shape[1]).swapaxes(1, 2).reshape(values.shape)
         kind = gguf.GGMLQuantizationType.Q8_0 if values.ndim == 2 else gguf.GGMLQuantizationType.F32
         writer.add_tensor(names.get_name(name, try_suffixes=[".weight"]), gguf.quantize(values, kind), raw_dtype=kind)

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Makes the book's pictures of `status`, `top` and `why`: runs them in tmux against a local mesh, and writes what is on the screen.
+"""Takes the documentation's screenshots of `status`, `top` and `why` by running them in tmux against a local mesh.
 
     .tools/terminal-pictures.py target/debug/mesh30k            # starts a small mesh, freezes it, breaks it
-    .tools/terminal-pictures.py target/debug/mesh30k large      # of the mesh that runs already, as top-large.svg and status-large.svg
+    .tools/terminal-pictures.py target/debug/mesh30k large      # uses the running mesh; writes top-large.svg and status-large.svg
 
-A picture is light or dark as its reader's browser is.
+Each screenshot follows the browser's light or dark theme.
 """
 import atexit
 import html
@@ -36,11 +36,11 @@ def until(what, look):
         if found := look():
             return found
         time.sleep(0.2)
-    sys.exit(f"waited in vain for {what}")
+    sys.exit(f"timed out waiting for {what}")
 
 
 def restyled(style, codes):
-    """The classes in force after an escape sequence."""
+    """Returns the CSS classes that apply after an escape sequence."""
     for code in re.sub(r"38;5;(\d)", r"3\1", codes).split(";"):
         if code in ("", "0"):
             style = {}
@@ -92,8 +92,8 @@ def scene(name):
     picture(f"top-{name}", "top")
 
 
-def troubles():
-    return {trouble["kind"] for trouble in json.loads(run(PROGRAM, "status", "--json"))["troubles"]}
+def alerts():
+    return {trouble["kind"] for trouble in json.loads(run(PROGRAM, "status", "--json"))["alerts"]}
 
 
 def newcomer(join):
@@ -111,19 +111,19 @@ def scenes(home, mesh):
     run(PROGRAM, "event", "cascade")
     scene("well")
     run(PROGRAM, "freeze", "--scope", "sector:1", "--reason", "drill", "--minutes", "10")
-    until("heartbeats that tell of it", lambda: "300 frozen" in run(PROGRAM, "status"))
+    until("heartbeats that report the freeze", lambda: "300 frozen" in run(PROGRAM, "status"))
     scene("frozen")
     run(PROGRAM, "thaw", "--scope", "sector:1", "--reason", "over")
     newcomer(re.search(r"mesh30k (join\s+\S+\s+--dir\s+\S+)", log.read_text())[1].split())
-    # Stopped, for a killed node would be started again. Two of four validators: the ledger stands still.
+    # Use SIGSTOP, because a killed node would be restarted. Stopping two of four validators halts the ledger.
     nodes = [int(pid) for pid in run("pgrep", "-P", str(mesh.pid)).split()]
     try:
         os.kill(nodes[3], signal.SIGSTOP)
-        until("the loss of a host", lambda: "mode" in troubles())
+        until("the loss of a host", lambda: "mode" in alerts())
         run(PROGRAM, "event", "cascade", check=False)
         picture("why-late", "why late")
         os.kill(nodes[2], signal.SIGSTOP)
-        until("the standstill", lambda: "behind" in troubles())
+        until("the standstill", lambda: "behind" in alerts())
         scene("broken")
     finally:
         for node in nodes[2:4]:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs a command with the prebuilt RocksDB in its environment:  .tools/with-rocksdb.sh cargo build
-# Builds the library first if it is not there; should that fail, says so and lets cargo compile RocksDB itself.
+# Builds the library first if necessary. If that fails, it prints a warning and cargo compiles RocksDB itself.
 set -euo pipefail
 
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then

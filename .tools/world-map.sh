@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Makes node/page/data/world.json: the world as dots, country by country. Needs npm.
+# Generates node/server/dashboard/data/world.json, a dot map of the world grouped by country. Needs npm.
 set -euo pipefail
-out=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)/node/page/data/world.json
+out=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)/node/server/dashboard/data/world.json
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 cd "$folder"

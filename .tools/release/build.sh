@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the release of this commit for this machine's architecture, in target/publish. Run by `make release`, with its toolchain.
-# The same commit and inputs give the same bytes; see docs/releasing.md.
+# Builds the release of this commit for this machine's architecture in target/publish. `make release` runs it with the release toolchain.
+# The build is reproducible; see docs/internals/releasing.md.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 umask 022
@@ -15,24 +15,24 @@ die() { printf 'release: %s\n' "$*" >&2; exit 1; }
 
 check_inputs() {
     for tool in dpkg-deb python3 readelf; do command -v $tool >/dev/null || die "$tool is missing; install it"; done
-    [ -z "$(git status --porcelain)" ] || die "nobody could build this again; commit or stash what \`git status\` shows"
+    [ -z "$(git status --porcelain)" ] || die "the working tree has uncommitted changes, so the build would not be reproducible; commit or stash them"
     for key in ${MESH30K_RELEASE_KEYS:-}; do
-        [[ $key =~ ^RW[A-Za-z0-9+/]{54}$ ]] || die "MESH30K_RELEASE_KEYS holds what is no public key; take the second line of minisign.pub"
+        [[ $key =~ ^RW[A-Za-z0-9+/]{54}$ ]] || die "MESH30K_RELEASE_KEYS contains an invalid public key; use the second line of minisign.pub"
     done
 }
 
 check_portable() {
     local glibc foreign
     glibc=$(readelf --version-info $program | grep -o 'GLIBC_[0-9.]\+' | sort -V | tail -n 1)
-    printf '%s\n' "$glibc" GLIBC_2.28 | sort -CV || die "the program needs $glibc, more than 2.28"
+    printf '%s\n' "$glibc" GLIBC_2.28 | sort -CV || die "the binary needs $glibc, but the limit is 2.28"
     if foreign=$(readelf --dynamic $program | grep -E 'NEEDED|PATH' | grep -vE '\[(lib(c|m|dl|rt|util|pthread|gcc_s)\.so|ld-linux)'); then
-        die "the program needs what other machines may lack: $foreign"
+        die "the binary needs libraries that other machines may lack: $foreign"
     fi
-    ! grep -qF -e "$PWD/target" -e "$HOME/." $program || die "the program holds a path of this machine"
+    ! grep -qF -e "$PWD/target" -e "$HOME/." $program || die "the binary contains a local path"
 }
 
 # documents FOLDER
-documents() { install -D -m 644 -t "$1" README.md CHANGELOG.md LICENSE-* docs/data-and-licences.md $stage/THIRD-PARTY; }
+documents() { install -D -m 644 -t "$1" README.md CHANGELOG.md LICENSE-* docs/reference/data-and-licences.md $stage/THIRD-PARTY; }
 # unit user|system FILE
 unit() { mkdir -p "$(dirname "$2")" && cat "$here/$1.service" $here/both.conf >"$2"; }
 
@@ -53,11 +53,11 @@ package() {
     install -D $program $tree/usr/bin/mesh30k
     documents $tree/usr/share/doc/mesh30k
     $here/share.sh $program $tree/usr/share
-    # As Debian has them.
+    # Follow Debian's conventions.
     mv $tree/usr/share/zsh/{site-functions,vendor-completions}
     gzip -9n $tree/usr/share/man/man1/*
     for kind in user system; do unit $kind $tree/usr/lib/systemd/$kind/mesh30k.service; done
-    # Not by du, whose answer depends on the file system.
+    # Do not use du, whose result depends on the file system.
     kib=$(($(find $tree -type f -exec cat {} + | wc -c) / 1024))
     install -D -t $tree/DEBIAN $here/debian/{postinst,prerm}
     cat $here/debian/control - >$tree/DEBIAN/control <<END

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs mesh30k for this user, without root:  sh install.sh [URL or FOLDER of the release]
-# It takes only an archive whose checksum stands below, so it is as trustworthy as this file, which the signed SHA256SUMS lists.
+# It accepts only an archive whose checksum is listed below. The signed SHA256SUMS file covers this script.
 set -eu
 
 url='@URL@'
@@ -17,30 +17,30 @@ fetch() {
     esac
 }
 
-# In a function, so that half a download of this file does nothing.
+# Everything is in a function, so a truncated download of this script does nothing.
 main() {
     from=${1:-${url:-$(dirname "$0")}}
     platform=$(uname -m)-$(uname -s | tr '[:upper:]' '[:lower:]')
-    entry=$(echo "$archives" | grep -m 1 -e "-$platform.tar.gz$") || die "this release has no program for $platform; build its source"
+    entry=$(echo "$archives" | grep -m 1 -e "-$platform.tar.gz$") || die "this release has no program for $platform; build it from source"
     name=${entry##* }
     bin=$HOME/.local/bin
     share=${XDG_DATA_HOME:-$HOME/.local/share}
     units=$share/systemd/user
     mkdir -p "$bin" "$units"
-    # Beside its place: renaming is atomic there, and /tmp may forbid running programs.
+    # Stage next to the destination: a rename is atomic there, and /tmp may be mounted noexec.
     staged=$bin/.mesh30k.$$
     mkdir -m 700 "$staged"
     trap 'rm -rf "$staged"' EXIT
     trap 'exit 130' INT TERM
 
-    fetch "${from%/}/$name" >"$staged/$name" || die "$name can't be had from $from; download it, and run: sh install.sh FOLDER"
-    [ "$(cd "$staged" && sha256sum "$name")" = "$entry" ] || die "$name is not the file that was released; fetch it and this script again"
+    fetch "${from%/}/$name" >"$staged/$name" || die "cannot download $name from $from; download it, and run: sh install.sh FOLDER"
+    [ "$(cd "$staged" && sha256sum "$name")" = "$entry" ] || die "$name has the wrong checksum; download it and this script again"
     tar -xzf "$staged/$name" -C "$staged" --strip-components 1
     chmod 755 "$staged/mesh30k"
     version=$("$staged/mesh30k" --version) || die "the program does not run here; it needs Linux with glibc 2.28 or later"
     mv -f "$staged/mesh30k" "$bin/mesh30k"
     sed 's#/usr/bin/mesh30k#%h/.local/bin/mesh30k#' "$staged/mesh30k.service" >"$units/mesh30k.service"
-    # Pages of commands that are no more would stay.
+    # Delete the old man pages, or those of removed commands would remain.
     rm -f "$share"/man/man1/mesh30k-*.1
     cp -R "$staged"/share/* "$share"
 

@@ -1,4 +1,4 @@
-"""What is linked into the program: materials.py BILL NOTICES writes a bill of materials (CycloneDX) and the licences' texts."""
+"""Writes the SBOM (CycloneDX) and the licence texts of everything linked into the binary: materials.py BILL NOTICES"""
 
 import json
 import os
@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 INPUTS = ["MESH30K_NETWORKS", "MESH30K_RELEASE_URL", "MESH30K_RELEASE_KEYS"]
-# Crates that carry a C or C++ library, whose version follows the + of their own: its name, licence and folder.
+# Crates that bundle a C or C++ library: its name, licence and directory. Its version follows the + in the crate's version.
 VENDORED = {"librocksdb-sys": ("rocksdb", "Apache-2.0", "rocksdb"), "lz4-sys": ("lz4", "BSD-2-Clause", "liblz4/lib")}
 
 
@@ -17,7 +17,7 @@ def run(*command):
 
 
 def linked_crates():
-    """By `cargo tree`: the metadata alone lists what tests, other platforms and unused features need, too."""
+    """Uses `cargo tree`, because the metadata also lists dependencies of tests, other platforms and unused features."""
     tree = run(*"cargo tree --locked --package mesh30k --edges normal,no-proc-macro --prefix none".split())
     known = json.loads(run(*"cargo metadata --locked --format-version 1".split()))["packages"]
     known = {(crate["name"], crate["version"]): crate for crate in known}
@@ -56,7 +56,7 @@ def bill(crates):
 
 
 def notices(crates):
-    """Each text once, under the crates that have it."""
+    """Lists each licence text once, with the crates that use it."""
     holders = {}
     for crate in (crate for crate in crates if not crate["name"].startswith("mesh30k")):
         folder = Path(crate["manifest_path"]).parent

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Gives a folder of archives and packages its install script and its list of checksums, and signs the list:  seal.sh FOLDER
-# Needs no compiler, so it can run where the secret key is. Run it again before the signature expires.
-# Inputs: MESH30K_RELEASE_URL, _KEYS, _SECRET_KEY and _DAYS; see docs/releasing.md.
+# Adds the install script and the checksum list to a folder of archives and packages, and signs the list:  seal.sh FOLDER
+# It needs no compiler, so it can run on the machine that has the secret key. Run it again before the signature expires.
+# Inputs: MESH30K_RELEASE_URL, _KEYS, _SECRET_KEY and _DAYS; see docs/internals/releasing.md.
 set -euo pipefail
 export LC_ALL=C
 
@@ -9,7 +9,7 @@ die() { printf 'release: %s\n' "$*" >&2; exit 1; }
 
 folder=${1:?usage: seal.sh FOLDER}
 url=${MESH30K_RELEASE_URL:-}
-[[ $url =~ ^(https?://[][A-Za-z0-9._~:/%+@-]+)?$ ]] || die "MESH30K_RELEASE_URL is '$url'; name the plain address of a folder"
+[[ $url =~ ^(https?://[][A-Za-z0-9._~:/%+@-]+)?$ ]] || die "MESH30K_RELEASE_URL is '$url'; expected the plain URL of a folder"
 
 archives=$(cd "$folder" && sha256sum mesh30k-*.tar.gz)
 script=$(<"$(dirname "${BASH_SOURCE[0]}")/install.sh")
@@ -27,5 +27,5 @@ minisign -S -s "$MESH30K_RELEASE_SECRET_KEY" -m "$folder/SHA256SUMS" -t "mesh30k
 is_trusted() {
     for key in $MESH30K_RELEASE_KEYS; do minisign -V -q -P "$key" -m "$folder/SHA256SUMS" 2>/dev/null && return; done
 }
-[ -z "${MESH30K_RELEASE_KEYS:-}" ] || is_trusted || die "the secret key is of none of MESH30K_RELEASE_KEYS; nobody could update"
+[ -z "${MESH30K_RELEASE_KEYS:-}" ] || is_trusted || die "the secret key matches no key in MESH30K_RELEASE_KEYS, so updates would be rejected"
 echo "release: signed until $(date -u -d "@$expires" +%F)" >&2

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs a command with the compilers and flags of a release:  .tools/release/with-toolchain.sh cargo build --profile dist
-# What is built so needs glibc 2.28, runs on every processor of this machine's architecture and holds no path of this machine.
+# The output needs glibc 2.28, runs on every CPU of this architecture and contains no local paths.
 set -euo pipefail
 
 rust=1.95.0 gcc=14.4.0 binutils=2.46.1 glibc=2.28
@@ -17,20 +17,20 @@ Linux-aarch64) platform=linux-aarch64 march=armv8-a ;;
 *) die "releases are built on Linux for x86_64 or aarch64, not on $(uname -sm)" ;;
 esac
 [ "$(rustc_says release)" = $rust ] ||
-    die "Rust $(rustc_says release) makes other bytes than $rust; install that, and set RUSTUP_TOOLCHAIN=$rust"
+    die "Rust $(rustc_says release) would not reproduce a build by $rust; install that version and set RUSTUP_TOOLCHAIN=$rust"
 
 if [ ! -e "$toolchain/.ready" ]; then
     command -v micromamba >/dev/null || die "the compiler for glibc $glibc comes from conda-forge; install micromamba"
     micromamba create --quiet --yes --prefix "$toolchain" --override-channels --channel conda-forge \
         "gxx_impl_$platform=$gcc" "binutils_impl_$platform=$binutils" "sysroot_$platform=$glibc" >&2
-    # As it comes, it makes programs that load its own C++ library from its own folder.
+    # By default this compiler links programs against the C++ library in its own directory.
     sed -i 's/-rpath [^ }]*//g' "$toolchain"/lib/gcc/*/*/specs
     find "$toolchain" -name libstdc++.so -delete
     touch "$toolchain/.ready"
 fi
 
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
-# Of those that fit, the last one counts.
+# The last matching prefix wins.
 prefixes=("$root=." "$cargo_home=/cargo" "$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc_says commit-hash)")
 tool=$arch-conda-linux-gnu
 unset ROCKSDB_LIB_DIR CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_TARGET CXXFLAGS "${!CARGO_PROFILE_@}"

@@ -8,8 +8,8 @@
 
     poet.run()
 
-One file, standard library only. MESH30K_API names the node; without it, it is
-the local testnet's first one or the one that joined.
+This file needs only the standard library. MESH30K_API selects the node. The
+default is the local testnet's first node, or else the joined node.
 """
 
 import http.client
@@ -30,7 +30,7 @@ _UNREACHABLE = (OSError, http.client.HTTPException)
 
 
 class Refused(Exception):
-    """The node understood, and said no."""
+    """The node refused the request. `status` is the HTTP status code."""
 
     def __init__(self, status, detail):
         super().__init__(detail)
@@ -38,7 +38,7 @@ class Refused(Exception):
 
 
 class Fail(Exception):
-    """Raise it to tell the requester why; with retry, another agent is asked."""
+    """Raise this to fail a job with a reason. With retry, another agent is tried."""
 
     def __init__(self, reason, retry=False):
         super().__init__(reason)
@@ -46,38 +46,38 @@ class Fail(Exception):
 
 
 class Job:
-    """A piece of work. `key` is the same whenever the same work comes again."""
+    """A work item. `key` is an idempotency key that stays the same on retries."""
 
     def __init__(self, offer, post):
         self.lease, self.key = offer["lease"], offer["key"]
         self.kind, self.input = offer["kind"], offer["input"]
-        #: What `save` was given last, by this process or one before; "" at first.
+        #: The last state passed to `save`, even by an earlier process; initially "".
         self.state = offer["state"]
-        #: Of an event: {"id": ..., "at_us": T by this machine's clock}.
+        #: For events: {"id": ..., "at_us": T by this machine's clock}.
         self.event = offer.get("event")
-        #: Of a model: {"prompt_tokens": ..., "completion_tokens": ...}.
+        #: Set by models: {"prompt_tokens": ..., "completion_tokens": ...}.
         self.usage = None
-        #: Set when the work is called off or has gone to somebody else.
+        #: Set when the job is cancelled or reassigned to another agent.
         self.stopped = threading.Event()
         self._log, self._post = [], post
 
     def save(self, state):
-        """Hands in a text of at most 1 MiB; it is on disk when this returns."""
+        """Saves a string of at most 1 MiB. It is on disk when this returns."""
         try:
             self._post(f"/v1/work/{self.lease}/state", {"state": state})
         except (Refused, *_UNREACHABLE) as error:
-            raise Fail(f"its state was not taken: {error}", retry=True) from None
+            raise Fail(f"cannot save the agent's state: {error}", retry=True) from None
         self.state = state
 
     def progress(self, text):
-        """Writes to `mesh30k agent logs`, and ends work that was called off."""
+        """Logs to `mesh30k agent logs`. Raises Fail if the job was cancelled."""
         if self.stopped.is_set():
-            raise Fail("the work was called off", retry=True)
+            raise Fail("the work was cancelled", retry=True)
         self._log.append(str(text))
 
 
 class Agent:
-    """A function from a Job to a text, and the terms on which it works."""
+    """A function from a Job to a string, with its skill, price and slot count."""
 
     def __init__(self, name, function, skill="run", price="0.01", slots=1,
                  energy="grid"):
@@ -92,13 +92,13 @@ class Agent:
         self._prepare = self._rehearsed = None
 
     def event(self, prepare):
-        """Has `prepare` answer events. It runs early and may return, after the
-        answer, a function to be called at T unless the event is called off."""
+        """Registers `prepare` as the event handler. It runs before the target time
+        T. If it returns (answer, effect), effect() runs at T unless cancelled."""
         self._prepare = prepare
         return prepare
 
     def run(self, trial="Say hello in five words."):
-        """Attaches, tries `trial` unless it is None, and works until Ctrl-C."""
+        """Attaches, runs `trial` unless it is None, and serves until Ctrl-C."""
         if "MESH30K_WORK_TOKEN" in os.environ:
             return self._run_resident()
         try:
@@ -122,7 +122,7 @@ class Agent:
             self._detach()
 
     def _run_resident(self):
-        """`mesh30k agent attach --resident` has attached it, on its own terms."""
+        """Serves an agent that `mesh30k agent attach --resident` has attached."""
         self._node = os.environ["MESH30K_API"].split("://")[-1]
         self._token = os.environ["MESH30K_WORK_TOKEN"]
         for _ in range(int(os.environ["MESH30K_WORK_SLOTS"])):
@@ -143,10 +143,10 @@ class Agent:
         print(f"  trial    {text[:66]}")
         print(f"  answer   {' '.join(done['output'].split())[:66]}")
         print(f"  price    {price} FTNS for {done['wall_us'] / 1000:.1f} ms,"
-              " had it been paid")
+              " not charged")
 
     def _rehearse(self, text, number):
-        """A council of one, without its effect."""
+        """Runs a trial event with only this agent, without calling its effect."""
         self._rehearsed = text
         try:
             asked = {"question": text, "agents": [number]}
@@ -164,7 +164,7 @@ class Agent:
         print(f"  event    {said}")
 
     def _detach(self):
-        # Once detached, the name may be another program's.
+        # Do not detach twice: another program may have taken the name since.
         if self._token and not self._detached.is_set():
             self._detached.set()
             try:
@@ -184,7 +184,7 @@ class Agent:
                 self._detached.wait(RETRY_PAUSE_S)
 
     def _hold(self, job):
-        # On a thread of its own: a busy worker is not to look dead.
+        # Renew the lease on a separate thread, so a busy worker does not look dead.
         threading.Thread(target=self._renew, args=(job,), daemon=True).start()
         try:
             self._work(job)
@@ -199,13 +199,13 @@ class Agent:
         except Fail as failure:
             verb, body = "fail", {"reason": str(failure), "retry": failure.retry}
         except (Exception, SystemExit) as error:
-            # The details are the owner's business, not the requester's.
-            # They may quote a stranger, who is not to steer the terminal.
+            # The traceback goes to the owner only, not to the requester.
+            # It may quote untrusted input, so strip control characters.
             trace = "".join(c if c.isprintable() or c == "\n" else " "
                             for c in traceback.format_exc()[-8192:])
             sys.stderr.write(trace)
             job._log.append(trace)
-            verb, body = "fail", {"reason": f"it raised {type(error).__name__}"}
+            verb, body = "fail", {"reason": f"the agent raised {type(error).__name__}"}
         if job._log:
             self._beat(job)
         if verb == "done" and effect:
@@ -216,7 +216,7 @@ class Agent:
         try:
             self._post(f"/v1/work/{job.lease}/{verb}", body)
         except (Refused, ConnectionError) as error:
-            reason = f"its answer was not taken: {error}"
+            reason = f"the node did not accept the result: {error}"
             self._post(f"/v1/work/{job.lease}/fail", {"reason": reason})
 
     def _answer(self, job):
@@ -249,7 +249,7 @@ class Agent:
         lines, job._log = job._log, []
         log = "\n".join(lines)[-8192:]
         try:
-            self._post(f"/v1/work/{job.lease}/beat", {"log": log}, timeout=5)
+            self._post(f"/v1/work/{job.lease}/heartbeat", {"log": log}, timeout=5)
             return True
         except (Refused, *_UNREACHABLE) as error:
             if getattr(error, "status", None) in (401, 409):
@@ -264,7 +264,7 @@ class Agent:
 
 
 def agent(name, **terms):
-    """Makes an Agent of a function; the terms are those of Agent."""
+    """Decorator that turns a function into an Agent; `terms` are passed to Agent."""
     return lambda function: Agent(name, function, **terms)
 
 
@@ -278,7 +278,7 @@ def _request(node, method, path, token="", body=None, timeout=30):
         response = connection.getresponse()
         answer = json.load(response)
     except ValueError as error:
-        raise OSError(f"what answers at {node} is no node") from error
+        raise OSError(f"the server at {node} is not a mesh30k node") from error
     finally:
         connection.close()
     if response.status >= 400:
@@ -287,7 +287,7 @@ def _request(node, method, path, token="", body=None, timeout=30):
 
 
 def _find_node():
-    """Host and port of the node, and the token of its owner."""
+    """Returns the node's host and port, and its owner token."""
     data = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share"
     files = (Path(data, "mesh30k", n) for n in ("testnet.json", "joined.json"))
     known = (json.loads(f.read_text())["api"] for f in files if f.exists())
@@ -295,11 +295,11 @@ def _find_node():
     for address in [named] if named else known:
         node = address.split("://")[-1].rstrip("/")
         try:
-            folder = _request(node, "GET", "/v1/owner")["folder"]
+            folder = _request(node, "GET", "/v1/owner")["directory"]
         except _UNREACHABLE:
             continue
-        # Whoever answered may name another node's folder: ask the token's own.
+        # The reply may name another node's directory, so use the token's address.
         owner = json.loads(Path(folder, "owner.token").read_text())
         return owner["api"], owner["token"]
-    raise OSError("no node runs here; start one with `mesh30k join` or"
-                  " `mesh30k testnet up`, or name one in MESH30K_API")
+    raise OSError("no node is running; start one with `mesh30k join` or"
+                  " `mesh30k testnet up`, or set MESH30K_API")

@@ -1,5 +1,7 @@
-//! Sealed bids that are still to be opened: what was bid and the salt, one file a bid, in the folder `bids` beside the key that bid.
-//! Who loses such a file can't open the bid and loses its bond, so it is on the disk before the ledger hears of it.
+//! Local storage for sealed auction bids that have not been revealed yet.
+//!
+//! Each bid and its salt are stored in one file in the `bids` directory next to the bidder's key. Without that file the
+//! bidder cannot reveal the bid and forfeits its bond, so the file is synced to disk before the bid is submitted.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -12,101 +14,104 @@ use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use serde::{Deserialize, Serialize};
 
 const VERSION: u32 = 1;
-/// Largest file of a bid that is read.
+/// Maximum size of a bid file.
 const FILE_BYTES_MAX: u64 = 4_096;
-/// How a file of a bid ends.
+/// File name suffix of a bid file.
 const SUFFIX: &str = "bid.json";
-/// Files that are looked at for a list, at most.
+/// Maximum number of files that [`BidStore::list`] reads.
 const FILES_MAX: usize = 10_000;
 
-/// A bid as it was sealed.
+/// A sealed auction bid, with the price and salt needed to reveal it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct KeptBid {
+pub(crate) struct StoredBid {
     version: u32,
     pub(crate) auction: Hash,
     pub(crate) bidder: AccountId,
-    /// For the whole task.
+    /// Price for the whole task.
     pub(crate) price: Uftns,
-    /// The footprint the bidder expects, micrograms.
+    /// Carbon footprint that the bidder expects, in micrograms.
     pub(crate) carbon_ug: u64,
     salt: Hash,
 }
 
-impl KeptBid {
-    /// A bid with a salt of its own from the operating system.
+impl StoredBid {
+    /// Creates a bid with a random salt from the operating system.
     pub(crate) fn new(auction: Hash, bidder: AccountId, price: Uftns, carbon_ug: u64) -> Result<Self> {
         let mut salt = [0_u8; 32];
-        getrandom::fill(&mut salt).map_err(|error| anyhow!("no random bytes for the salt of a bid: {error}"))?;
+        getrandom::fill(&mut salt).map_err(|error| anyhow!("cannot generate a random salt for the bid: {error}"))?;
         Ok(Self { version: VERSION, auction, bidder, price, carbon_ug, salt: Hash(salt) })
     }
 
-    /// What the ledger sees now.
+    /// Returns the operation that commits to this bid.
     pub(crate) fn seal(&self) -> SealBid {
         let sealed = sealed_bid(&self.auction, &self.bidder, self.price, self.carbon_ug, &self.salt);
         SealBid { auction: self.auction, sealed }
     }
 
-    /// What it sees when the bid is opened.
+    /// Returns the operation that reveals this bid.
     pub(crate) const fn open(&self) -> OpenBid {
         OpenBid { auction: self.auction, price: self.price, carbon_ug: self.carbon_ug, salt: self.salt }
     }
 }
 
-/// The bids of the keys in one folder.
+/// The directory that stores the bids of all keys in one keystore.
 #[derive(Clone, Debug)]
-pub(crate) struct BidFolder {
+pub(crate) struct BidStore {
     dir: PathBuf,
 }
 
-impl BidFolder {
-    /// Beside the keys of a folder; made when the first bid is kept.
+impl BidStore {
+    /// Returns the bid store inside the key directory `keys`. The store's directory is created with the first bid.
     pub(crate) fn beside(keys: &Path) -> Self {
         Self { dir: keys.join("bids") }
     }
 
-    /// The file of an account's bid on an auction, there or not.
+    /// Returns the path of an account's bid on an auction. The file may not exist.
     pub(crate) fn path(&self, auction: &Hash, bidder: &AccountId) -> PathBuf {
         self.dir.join(format!("{auction}-{bidder}.{SUFFIX}"))
     }
 
-    /// Writes a bid down for good; one that is there is not overwritten.
-    pub(crate) fn keep(&self, bid: &KeptBid) -> Result<()> {
+    /// Stores a bid durably. Fails rather than overwriting an existing bid.
+    pub(crate) fn keep(&self, bid: &StoredBid) -> Result<()> {
         let path = self.path(&bid.auction, &bid.bidder);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.dir);
-        made.with_context(|| format!("making folder {}", self.dir.display()))?;
+        made.with_context(|| format!("creating directory {}", self.dir.display()))?;
         let text = serde_json::to_string_pretty(bid)? + "\n";
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        let mut file = file.with_context(|| format!("making {}", path.display()))?;
+        let mut file = file.with_context(|| format!("creating {}", path.display()))?;
         let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        // The name is only durable with its folder.
+        // A newly created file survives a crash only after its directory is synced.
         let synced = written.and_then(|()| File::open(&self.dir)?.sync_all());
         if synced.is_err() {
-            // Nothing was sealed with it yet.
+            // The bid has not been submitted yet, so the file is safe to remove.
             let _ = fs::remove_file(&path);
         }
         synced.with_context(|| format!("writing {}", path.display()))
     }
 
-    /// The bid of an account on an auction, if it is kept here.
-    pub(crate) fn find(&self, auction: &Hash, bidder: &AccountId) -> Result<Option<KeptBid>> {
+    /// Loads an account's bid on an auction, if it is stored here.
+    pub(crate) fn find(&self, auction: &Hash, bidder: &AccountId) -> Result<Option<StoredBid>> {
         let path = self.path(auction, bidder);
         let Some(bid) = read(&path)? else { return Ok(None) };
         if bid.version != VERSION || bid.auction != *auction || bid.bidder != *bidder {
-            bail!("{} is not the bid its name says; a file of another place or version was put there", path.display());
+            bail!(
+                "{} does not match its file name: it has a different auction, bidder or format version",
+                path.display()
+            );
         }
         Ok(Some(bid))
     }
 
-    /// Takes away a bid that nobody needs any more: it was opened, or never taken.
-    pub(crate) fn forget(&self, bid: &KeptBid) -> Result<()> {
+    /// Deletes a bid that has been revealed or was never accepted.
+    pub(crate) fn forget(&self, bid: &StoredBid) -> Result<()> {
         let path = self.path(&bid.auction, &bid.bidder);
         fs::remove_file(&path).with_context(|| format!("removing {}", path.display()))
     }
 
-    /// Every bid kept here, in order of file name; none without the folder.
-    pub(crate) fn list(&self) -> Result<Vec<KeptBid>> {
-        let reading = || format!("reading folder {}", self.dir.display());
+    /// Lists all stored bids by file name. Returns an empty list if the directory does not exist.
+    pub(crate) fn list(&self) -> Result<Vec<StoredBid>> {
+        let reading = || format!("reading directory {}", self.dir.display());
         let entries = match fs::read_dir(&self.dir) {
             Ok(entries) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -119,7 +124,7 @@ impl BidFolder {
                 paths.push(path);
             }
             if paths.len() > FILES_MAX {
-                bail!("{} holds more than {FILES_MAX} bids; move the old ones away", self.dir.display());
+                bail!("{} contains more than {FILES_MAX} bids; move the old ones elsewhere", self.dir.display());
             }
         }
         paths.sort();
@@ -127,7 +132,7 @@ impl BidFolder {
     }
 }
 
-fn read(path: &Path) -> Result<Option<KeptBid>> {
+fn read(path: &Path) -> Result<Option<StoredBid>> {
     let reading = || format!("reading {}", path.display());
     let file = match File::open(path) {
         Ok(file) => file,
@@ -148,14 +153,14 @@ mod tests {
     const AUCTION: Hash = Hash([7; 32]);
     const BIDDER: AccountId = AccountId([9; 20]);
 
-    fn bid() -> KeptBid {
-        KeptBid::new(AUCTION, BIDDER, Uftns(500_000), 2_000_000).unwrap()
+    fn bid() -> StoredBid {
+        StoredBid::new(AUCTION, BIDDER, Uftns(500_000), 2_000_000).unwrap()
     }
 
     #[test]
-    fn a_kept_bid_opens_what_was_sealed_and_only_its_owner_reads_it() {
+    fn stored_bid_round_trips_and_is_private() {
         let home = tempfile::tempdir().unwrap();
-        let folder = BidFolder::beside(home.path());
+        let folder = BidStore::beside(home.path());
         assert_eq!((folder.find(&AUCTION, &BIDDER).unwrap(), folder.list().unwrap()), (None, Vec::new()));
         let bid = bid();
         folder.keep(&bid).unwrap();
@@ -170,9 +175,9 @@ mod tests {
     }
 
     #[test]
-    fn no_bid_is_overwritten_and_no_other_is_taken_for_it() {
+    fn rejects_overwritten_misnamed_and_damaged_bids() {
         let home = tempfile::tempdir().unwrap();
-        let folder = BidFolder::beside(home.path());
+        let folder = BidStore::beside(home.path());
         folder.keep(&bid()).unwrap();
         assert!(folder.keep(&bid()).is_err(), "salts differ, so the first would be lost");
         let other = folder.path(&Hash([8; 32]), &BIDDER);
@@ -184,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn two_bids_alike_are_sealed_differently() {
+    fn equal_bids_have_different_commitments() {
         assert_ne!(bid().seal().sealed, bid().seal().sealed);
     }
 }

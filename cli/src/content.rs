@@ -1,4 +1,4 @@
-//! Content is named by its hash.
+//! Content addressing: files are identified by their hash.
 
 use std::fs::File;
 use std::io;
@@ -6,10 +6,10 @@ use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
 
-/// The hash of a file, however large; the same as [`Hash::of`] its bytes.
+/// Hashes a file of any size by streaming it. The result is the same as calling [`Hash::of`] on the file's contents.
 ///
 /// # Errors
-/// A file that can't be read.
+/// Fails if the file cannot be read.
 pub(crate) fn hash_file(path: &Path) -> io::Result<Hash> {
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(File::open(path)?)?;
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_the_hash_of_its_bytes() {
+    fn file_hash_equals_hash_of_contents() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         for length in [0, 1, 1_024, 1_000_003] {

@@ -1,42 +1,53 @@
-//! What the process says to the shell when it ends.
+//! Process exit codes, and the mapping from errors to them.
 
-use mesh30k_api::client::ClientError;
-use mesh30k_api::client::events::EventsError;
-use mesh30k_api::client::operations::OperationError;
-use mesh30k_api::client::tasks::TaskError;
-use mesh30k_api::client::wallet::WalletError;
+use mesh30k_client::ClientError;
+use mesh30k_client::events::EventsError;
+use mesh30k_client::operations::OperationError;
+use mesh30k_client::tasks::TaskError;
+use mesh30k_client::wallet::WalletError;
 
-/// The documented exit codes of commands. A node that broke down ends with [`EXIT_BROKEN`](mesh30k_runtime::supervise::EXIT_BROKEN), 5.
+/// The documented exit codes. In addition, a crashed node exits with
+/// [`mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE`] (5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExitCode {
     Done = 0,
-    /// Tried and failed.
+    /// The command failed.
     Failed = 1,
-    /// The words of the command are wrong.
+    /// The arguments are invalid.
     Usage = 2,
-    /// No node answers.
+    /// No node is reachable.
     Unreachable = 3,
-    /// The node or the ledger refused.
+    /// The node or the ledger refused the request.
     Refused = 4,
 }
 
-/// A command line that was understood but cannot be meant.
+/// Every exit code with its meaning, for the generated reference.
+pub(crate) const EXIT_CODES: [(i32, &str); 6] = [
+    (ExitCode::Done as i32, "success"),
+    (ExitCode::Failed as i32, "the command failed"),
+    (ExitCode::Usage as i32, "the arguments are invalid"),
+    (ExitCode::Unreachable as i32, "no node is reachable"),
+    (ExitCode::Refused as i32, "the node or the ledger refused the request"),
+    (mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE, "the node crashed and can be restarted"),
+];
+
+/// An error for arguments that parse but are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct UsageError(pub(crate) String);
 
-/// What would be refused, or harm whoever asks for it, seen before it was sent.
+/// An error for a request that the CLI refuses to send. Such a request would be rejected or would harm the user.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct RefusedError(pub(crate) String);
 
-/// The node that would be asked is known not to run.
+/// An error indicating that the default node (the most recently joined one) is not running.
 #[derive(Debug, thiserror::Error)]
-#[error("the node in {0} does not run; start it with `mesh30k join`, or name another with --api")]
+#[error("the node in {0} is not running; start it with `mesh30k join`, or select another with --api")]
 pub(crate) struct StoppedError(pub(crate) std::path::PathBuf);
 
 impl ExitCode {
-    /// The code that fits an error, found by its cause.
+    /// Returns the exit code for the first recognised error in the chain of causes.
     pub(crate) fn of(error: &anyhow::Error) -> Self {
         error.chain().find_map(Self::of_cause).unwrap_or(Self::Failed)
     }
@@ -45,7 +56,7 @@ impl ExitCode {
         if cause.is::<UsageError>() {
             return Some(Self::Usage);
         }
-        if cause.is::<StoppedError>() {
+        if cause.is::<StoppedError>() || cause.is::<crate::failover::UnresponsiveError>() {
             return Some(Self::Unreachable);
         }
         if cause.is::<RefusedError>() {
@@ -54,7 +65,7 @@ impl ExitCode {
         if let Some(error) = cause.downcast_ref::<ClientError>() {
             return Self::of_client(error);
         }
-        // Errors that pass another one on in its own words are looked into: their cause is that error's cause.
+        // Match `#[error(transparent)]` variants explicitly. Their wrapped errors do not appear in the chain of causes.
         if let Some(error) = cause.downcast_ref::<WalletError>() {
             return Self::of_wallet(error);
         }
@@ -65,7 +76,7 @@ impl ExitCode {
             Some(OperationError::Event(error)) => return Self::of_event(error),
             Some(OperationError::Client(error)) => return Self::of_client(error),
             Some(OperationError::Work(error)) => return Self::of_work(error),
-            Some(OperationError::Nobody) => return Some(Self::Refused),
+            Some(OperationError::NoMatchingAgent) => return Some(Self::Refused),
             Some(OperationError::Pipeline(_)) => return Some(Self::Usage),
             None => {}
         }

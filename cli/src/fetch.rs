@@ -1,23 +1,23 @@
-//! Fetching files from the web.
+//! HTTP downloads with size limits and actionable errors.
 
 use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use mesh30k_api::client::direct_if_local;
+use mesh30k_client::bypass_proxy_if_local;
 
 use crate::diagnosis::facts::proxy_variable;
 
 const TEXT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A small text.
+/// Downloads a small text file.
 pub(crate) fn fetch_text(url: &str, bytes_max: u64) -> Result<String> {
     Ok(String::from_utf8_lossy(&fetch(url, bytes_max, TEXT_TIMEOUT)?).into_owned())
 }
 
-/// What begins with TLS follows no redirection that leaves it.
+/// Downloads a file. An HTTPS URL is never redirected to plain HTTP.
 pub(crate) fn fetch(url: &str, bytes_max: u64, timeout: Duration) -> Result<Vec<u8>> {
-    let config = direct_if_local(url, ureq::Agent::config_builder());
+    let config = bypass_proxy_if_local(url, ureq::Agent::config_builder());
     let config = config.https_only(url.starts_with("https://")).timeout_global(Some(timeout)).build();
     let is_proxied = config.proxy().is_some_and(|proxy| url.parse().is_ok_and(|uri| !proxy.is_no_proxy(&uri)));
     let answer = ureq::Agent::from(config).get(url).call();
@@ -26,22 +26,22 @@ pub(crate) fn fetch(url: &str, bytes_max: u64, timeout: Duration) -> Result<Vec<
     bytes.map_err(|error| anyhow!("{url} {}", failure(&error, proxy)))
 }
 
-/// Cause and remedy; `proxy` is the variable that names the proxy that was asked.
+/// Describes a failure and its fix. If a proxy was used, `proxy` names the environment variable that configured it.
 fn failure(error: &ureq::Error, proxy: Option<&str>) -> String {
     use ureq::Error;
-    // TLS tells of a handshake that failed as of data that is not valid.
+    // A failed TLS handshake surfaces as an `InvalidData` I/O error.
     let is_tls = matches!(error, Error::Tls(_) | Error::Rustls(_) | Error::RequireHttpsOnly(_))
         || matches!(error, Error::Io(io) if io.kind() == ErrorKind::InvalidData);
     match (error, proxy) {
         (Error::StatusCode(511), _) => "is behind a captive portal; sign in to this network in a browser".to_owned(),
-        (Error::StatusCode(code), _) => format!("answers with HTTP status {code}; check the address, or try later"),
+        (Error::StatusCode(code), _) => format!("returned HTTP status {code}; check the URL, or try later"),
         (Error::BodyExceedsLimit(limit), _) => {
-            format!("has more than the {limit} bytes it may have; check the address")
+            format!("is larger than the limit of {limit} bytes; check the URL")
         }
         _ if is_tls => format!(
-            "gives no secure connection ({error}); sign in if this network has a captive portal, and check the clock"
+            "cannot be reached over TLS ({error}); sign in if you are behind a captive portal, and check your clock"
         ),
         (_, Some(variable)) => format!("can't be reached through the proxy ({error}); correct or unset {variable}"),
-        (_, None) => format!("can't be reached ({error}); check the address, and this machine's connection and DNS"),
+        (_, None) => format!("can't be reached ({error}); check the URL, your connection and DNS"),
     }
 }

@@ -1,4 +1,4 @@
-//! Reading and writing files that people make or fetch.
+//! Helpers for reading and writing user-supplied files.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -9,16 +9,16 @@ use serde::de::DeserializeOwned;
 
 use crate::exit::UsageError;
 
-/// The text of a file of at most so many bytes, without the mark that Windows puts before text.
+/// Reads a UTF-8 file of at most `bytes_max` bytes and strips any byte order mark.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     let shown = path.display();
     let mut text = String::new();
-    let file = File::open(path).with_context(|| format!("{shown} can't be read"))?;
+    let file = File::open(path).with_context(|| format!("cannot read {shown}"))?;
     match file.take(bytes_max.saturating_add(1)).read_to_string(&mut text) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
-            return Err(UsageError(format!("{shown} is no text in UTF-8; save it as UTF-8")).into());
+            return Err(UsageError(format!("{shown} is not valid UTF-8; save it as UTF-8")).into());
         }
-        read => read.with_context(|| format!("{shown} can't be read"))?,
+        read => read.with_context(|| format!("cannot read {shown}"))?,
     };
     if text.len() as u64 > bytes_max {
         return Err(UsageError(format!("{shown} has more than {bytes_max} bytes")).into());
@@ -29,22 +29,22 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     }
 }
 
-/// What a JSON file of at most so many bytes holds; `what` says what it should be.
+/// Parses a JSON file of at most `bytes_max` bytes. `what` describes the expected content for error messages.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: &str) -> Result<T> {
     serde_json::from_str(&read_text(path, bytes_max)?).with_context(|| format!("{} is not {what}", path.display()))
 }
 
-/// Writes the file that `--out` names; one that is there is never overwritten.
+/// Writes a new `--out` file. Fails if the file already exists.
 pub(crate) fn create(path: &Path, text: &str) -> Result<()> {
     match File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            Err(UsageError(format!("{} exists already; name another file with --out", path.display())).into())
+            Err(UsageError(format!("{} already exists; choose another file with --out", path.display())).into())
         }
         written => written.with_context(|| format!("writing {}", path.display())),
     }
 }
 
-/// Gives a file a new text, whole or not at all.
+/// Replaces a file's contents atomically.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
     let beside = path.with_added_extension("part");
     let write = || {
@@ -61,13 +61,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_of_windows_is_left_out_and_what_is_no_text_is_told() {
+    fn strips_bom_and_rejects_non_utf8() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("file");
         std::fs::write(&path, "\u{feff}{\"a\":\r\n1}\r\n").unwrap();
         assert_eq!(read_json::<serde_json::Value>(&path, 20, "it").unwrap()["a"], 1);
         assert!(read_text(&path, 13).unwrap_err().to_string().contains("more than 13 bytes"));
-        // As `>` of PowerShell writes.
+        // UTF-16, as written by PowerShell's `>`.
         std::fs::write(&path, b"\xff\xfe{\0}\0").unwrap();
         assert!(read_text(&path, 20).unwrap_err().to_string().contains("save it as UTF-8"));
     }

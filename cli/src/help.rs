@@ -1,17 +1,18 @@
-//! `mesh30k --help` by what somebody wants to do; clap itself has one heading for all commands.
+//! Groups the commands in `mesh30k --help` by topic. This needs a custom template, because clap supports only one
+//! heading for subcommands.
 
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Take part", &["join", "testnet", "node", "key", "network", "update"]),
-    ("See how it goes", &["status", "top", "dashboard", "why", "doctor", "say", "mesh", "report", "journal"]),
-    ("Put agents to work", &["agent", "task", "event", "mcp", "token"]),
+    ("Set up and run", &["join", "testnet", "node", "key", "network", "update"]),
+    ("Monitor and diagnose", &["status", "top", "dashboard", "why", "doctor", "say", "mesh", "report", "log"]),
+    ("Run agents and tasks", &["agent", "task", "event", "mcp", "token"]),
     ("Pay and trade", &["ledger", "market", "carbon", "contribution", "quota", "stake"]),
-    ("Decide and mend", &["gov", "freeze", "thaw", "heal", "breaker", "conflict"]),
-    ("For shells and tools", &["completions", "manual", "openapi"]),
+    ("Govern and repair", &["gov", "freeze", "thaw", "heal", "breaker", "conflict"]),
+    ("Shell and tool integration", &["completions", "manual", "openapi"]),
 ];
 
-/// The same command, whose help lists its subcommands in groups.
+/// Returns `command` with a help template that lists its subcommands in groups.
 pub(crate) fn grouped(command: Command) -> Command {
     let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
     let mut list = String::new();

@@ -1,4 +1,6 @@
-//! The node that joined last: one small file under the user's data folder says where it is, also after it has stopped.
+//! Records the most recently joined node, so that other commands can find it.
+//!
+//! The record is a small file in the user's data directory. It remains after the node stops.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -9,38 +11,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::StoppedError;
 use crate::files::{read_json, replace};
-use crate::node_folder::NodeFolder;
+use crate::node_dir::NodeDir;
 
 const FILE: &str = "joined.json";
 const FILE_BYTES_MAX: u64 = 1 << 16;
 
-/// Where other commands find a node.
+/// The data directory and API address of the joined node.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Joined {
-    pub(crate) folder: NodeFolder,
+pub(crate) struct JoinedNode {
+    pub(crate) folder: NodeDir,
     pub(crate) api: SocketAddr,
 }
 
-impl Joined {
-    /// None when no node has joined, or its folder was removed.
+impl JoinedNode {
+    /// Loads the record. Returns `None` if no node has joined or its data directory was removed.
     pub(crate) fn find() -> Option<Self> {
-        let joined: Self = read_json(&data_home().ok()?.join(FILE), FILE_BYTES_MAX, "a node's place").ok()?;
+        let joined: Self =
+            read_json(&data_home().ok()?.join(FILE), FILE_BYTES_MAX, "a record of the joined node").ok()?;
         joined.folder.config_file().exists().then_some(joined)
     }
 
-    /// The folder that is named, else the joined node's.
-    pub(crate) fn folder_or(dir: Option<&Path>) -> Result<Option<NodeFolder>> {
-        Ok(dir.map(NodeFolder::at).transpose()?.or_else(|| Self::find().map(|joined| joined.folder)))
+    /// Returns `dir` if given, or else the joined node's data directory.
+    pub(crate) fn folder_or(dir: Option<&Path>) -> Result<Option<NodeDir>> {
+        Ok(dir.map(NodeDir::at).transpose()?.or_else(|| Self::find().map(|joined| joined.folder)))
     }
 
     pub(crate) fn announce(&self) -> Result<()> {
         let home = data_home()?;
-        std::fs::create_dir_all(&home).with_context(|| format!("making {}", home.display()))?;
+        std::fs::create_dir_all(&home).with_context(|| format!("creating {}", home.display()))?;
         replace(&home.join(FILE), &serde_json::to_string_pretty(self)?)
     }
 
-    /// Its address while it runs: afterwards a node of another network may have the port.
-    pub(crate) fn living_api(self) -> Result<String, StoppedError> {
+    /// Returns the API address, or an error if the node is stopped. Another network's node may have taken a stopped
+    /// node's port.
+    pub(crate) fn reachable_api(self) -> Result<String, StoppedError> {
         self.folder.holder().map(|_| self.api.to_string()).ok_or_else(|| StoppedError(self.folder.path().to_owned()))
     }
 }

@@ -1,4 +1,13 @@
-//! `mesh30k`: run a node, operate the mesh, manage keys.
+//! The `mesh30k` command-line interface: runs a node, operates the mesh and manages keys.
+//!
+//! One binary is both the node (`join`, `node run`) and its client. Most commands call a node's HTTP API. Private keys
+//! stay on the client: transactions and operator commands are signed locally.
+//!
+//! - `cmd` has one module per top-level command.
+//! - `session` holds the global flags, finds the node to query and unlocks keys.
+//! - `output` and `screen` format results, and `exit` maps errors to exit codes.
+//! - `diagnosis` implements the checks of `doctor` and `join`.
+//! - `say` translates English sentences into commands.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod bids;
@@ -7,11 +16,12 @@ mod cmd;
 mod content;
 mod diagnosis;
 mod exit;
+mod failover;
 mod fetch;
 mod files;
 mod help;
 mod joined;
-mod node_folder;
+mod node_dir;
 mod output;
 mod payments;
 mod say;
@@ -25,18 +35,17 @@ mod when;
 use std::io::ErrorKind;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-
 use exit::ExitCode;
 use session::{Session, SessionArgs};
 
-/// One binary: whoever starts it joins the mesh.
+/// Run a mesh30k node, attach agents, and use the mesh.
 #[derive(Parser)]
 #[command(
     name = "mesh30k",
     version,
-    after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage, 3 no node reachable,\n\
-                  4 refused by the node or the ledger, 5 a node broke down and can be started again.\n\
-                  Start here: `mesh30k testnet up` makes a local mesh and shows what it does."
+    after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 no node reachable,\n4 refused by the node or \
+         the ledger, 5 the node crashed and can be restarted.\nTo get started, run `mesh30k testnet up`: it \
+         starts a local mesh and runs a demo."
 )]
 struct Cli {
     #[command(flatten)]
@@ -47,93 +56,93 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// One screen: what is wrong, what to do, how things stand.
+    /// Show the node's status, alerts and suggested fixes.
     Status(cmd::status::Status),
-    /// Watch the mesh and this node, live.
+    /// Monitor the mesh and this node live in the terminal.
     Top(cmd::top::Top),
-    /// Why no work, unpaid, late, not ready, a vote not counted.
+    /// Explain why a node, task, payment or vote is stuck or late.
     #[command(subcommand)]
     Why(cmd::why::Why),
-    /// Make a node if there is none, join a network, run until Ctrl-C.
+    /// Join a network and run a node, creating it if needed.
     Join(cmd::join::Join),
-    /// What keeps this machine's node from working, and what to do.
+    /// Diagnose problems with this machine's node and suggest fixes.
     Doctor(cmd::doctor::Doctor),
-    /// Watch, vote, freeze and start events in a browser.
+    /// Serve a web dashboard to monitor, vote, freeze and start events.
     Dashboard(cmd::dashboard::Dashboard),
-    /// Replace this program with the newest release, if that is signed.
+    /// Update this program to the latest signed release.
     Update(cmd::update::Update),
-    /// Print the script by which a shell completes commands.
+    /// Print a shell completion script.
     Completions(cmd::describe::Completions),
-    /// Write a man page for each command.
+    /// Generate a man page for each command.
     Manual(cmd::describe::Manual),
-    /// Print the description of a node's HTTP API, as OpenAPI 3.1.
+    /// Print the OpenAPI 3.1 description of the node's HTTP API.
     Openapi(cmd::describe::Openapi),
-    /// Make, run or configure one node.
+    /// Create, run and configure a node.
     #[command(subcommand)]
     Node(cmd::node::Node),
-    /// Make and list the keys of people; they are encrypted at rest.
+    /// Create, list and rotate encrypted signing keys.
     #[command(subcommand)]
     Key(cmd::key::Key),
-    /// A whole mesh of real node processes on this machine.
+    /// Run or simulate a local test network.
     #[command(subcommand)]
     Testnet(cmd::testnet::Testnet),
-    /// Found a public network, and keep its file fresh.
+    /// Create a public network and renew its network file.
     #[command(subcommand)]
     Network(cmd::network::Network),
-    /// Bring a program, a model or a person into the mesh.
+    /// Attach and manage agents: programs, models or people.
     #[command(subcommand)]
     Agent(cmd::agent::Agent),
-    /// Let a program spend from the node's account, up to a limit.
+    /// Manage API tokens that can spend from the node's account.
     #[command(subcommand)]
     Token(cmd::token::Token),
-    /// Look at the mesh.
+    /// Inspect the mesh's topology, nodes and agents.
     #[command(subcommand)]
     Mesh(cmd::mesh::Mesh),
-    /// Start events and see how they arrived.
+    /// Start synchronised events and inspect their timing.
     #[command(subcommand)]
     Event(cmd::event::Event),
-    /// Be the tools of an assistant, by the Model Context Protocol.
+    /// Run a Model Context Protocol (MCP) server for AI assistants.
     Mcp(cmd::mcp::Mcp),
-    /// Key figures against their targets, by hour or day.
+    /// Report service-level indicators (SLIs) against their SLOs.
     Report(cmd::report::Report),
-    /// Ask or order in plain words.
+    /// Translate an English sentence into a command and run it.
     Say(cmd::say::Say),
-    /// Balances, payments, receipts.
+    /// Check balances, send payments and verify receipts.
     #[command(subcommand)]
     Ledger(cmd::ledger::Ledger),
-    /// Who used and paid what, intensities, credits, emergencies.
+    /// Report carbon emissions; manage credits and climate emergencies.
     #[command(subcommand)]
     Carbon(cmd::carbon::Carbon),
-    /// Content and work at a fixed price, auctions, claims.
+    /// Buy and sell content and work, at a fixed price or by auction.
     #[command(subcommand)]
     Market(cmd::market::Market),
-    /// Contributions and their pay; what speaks for an account.
+    /// Claim contribution rewards and show account reputation.
     #[command(subcommand)]
     Contribution(cmd::contribution::Contribution),
-    /// The right to work at the voted price, lent, sold and set aside.
+    /// Lend, sell or reserve compute quota.
     #[command(subcommand)]
     Quota(cmd::quota::Quota),
-    /// What accounts answer with for what they do.
+    /// Manage stake and slashing.
     #[command(subcommand)]
     Stake(cmd::stake::Stake),
-    /// What contradicted, and who is in quarantine for it.
+    /// Review and resolve conflicts (wrong answers) and quarantines.
     #[command(subcommand)]
     Conflict(cmd::conflict::Conflict),
-    /// Propose and vote.
+    /// Create governance proposals and vote on them.
     #[command(subcommand)]
     Gov(cmd::gov::Gov),
-    /// The mode, and what is isolated.
+    /// Manage circuit breakers and show the operating mode.
     #[command(subcommand)]
     Breaker(cmd::breaker::Breaker),
-    /// What changed its state lately, and why.
-    Journal(cmd::journal::Journal),
-    /// Pause everything in a scope, at once.
+    /// Show the node's event log of recent state changes.
+    Log(cmd::log::Log),
+    /// Pause all activity in a scope immediately (emergency stop).
     Freeze(cmd::freeze::Freeze),
-    /// End a freeze before its time.
+    /// End a freeze early.
     Thaw(cmd::freeze::Thaw),
-    /// Mend what can be mended now, and name what needs a person.
+    /// Run automatic repairs and list what needs an operator.
     Heal(cmd::heal::Heal),
-    /// Have work done, and pay for it.
+    /// Run paid tasks on the mesh.
     #[command(subcommand)]
     Task(cmd::task::Task),
 }
@@ -195,7 +204,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Conflict(command) => command.run(&session),
         Command::Gov(command) => command.run(&session),
         Command::Breaker(command) => command.run(&session),
-        Command::Journal(command) => command.run(&session),
+        Command::Log(command) => command.run(&session),
         Command::Freeze(command) => command.run(&session),
         Command::Thaw(command) => command.run(&session),
         Command::Heal(command) => command.run(&session),
@@ -207,7 +216,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    /// Every command with its full name, its long help and its subcommands' likewise.
+    /// Collects the full name and `after_help` text of every leaf command.
     fn commands(command: &clap::Command, path: &str, found: &mut Vec<(String, String)>) {
         let own = format!("{path} {}", command.get_name()).trim().to_owned();
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
@@ -217,7 +226,7 @@ mod tests {
         command.get_subcommands().for_each(|command| commands(command, &own, found));
     }
 
-    /// Splits a command line at spaces outside double quotes; what follows a `>` is the shell's.
+    /// Splits a command line at spaces outside double quotes, and drops any `>` redirection.
     fn words(text: &str) -> Vec<String> {
         let mut words = vec![String::new()];
         let mut is_quoted = false;
@@ -234,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_has_examples_and_each_parses_as_that_command() {
+    fn every_command_has_examples_that_parse() {
         let mut found = Vec::new();
         commands(&Cli::command(), "", &mut found);
         assert!(found.len() > 20, "{found:?}");
@@ -252,18 +261,18 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_holds_together() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn errors_end_with_the_documented_code() {
-        use mesh30k_api::client::ClientError;
-        use mesh30k_api::client::events::EventsError;
-        use mesh30k_api::client::operations::OperationError;
-        use mesh30k_api::client::tasks::TaskError;
-        use mesh30k_api::client::wallet::WalletError;
+    fn errors_map_to_documented_exit_codes() {
         use mesh30k_api::problem::Problem;
+        use mesh30k_client::ClientError;
+        use mesh30k_client::events::EventsError;
+        use mesh30k_client::operations::OperationError;
+        use mesh30k_client::tasks::TaskError;
+        use mesh30k_client::wallet::WalletError;
         let problem = || Problem { kind: "refused".into(), title: "Refused".into(), status: 422, detail: "no".into() };
         let refused = || ClientError::Refused(problem());
         let unreachable = || ClientError::Unreachable { url: "http://127.0.0.1:1".into(), reason: "refused".into() };

@@ -1,4 +1,4 @@
-//! Tables for people, JSON for programs.
+//! Output helpers: text and tables for people, JSON for programs.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,24 +12,24 @@ use serde::Serialize;
 
 use crate::exit::UsageError;
 
-/// Prints one line of the answer.
+/// Prints one line to stdout, escaping control characters.
 pub(crate) fn line(text: impl std::fmt::Display) {
     mesh30k_terminal::print(&text.to_string());
 }
 
-/// Prints a text of several lines that this program made.
+/// Prints multi-line text to stdout. Do not pass untrusted text, because newlines are not escaped.
 pub(crate) fn lines(text: &str) {
     text.lines().for_each(line);
 }
 
-/// Prints a sentence for people beside the answer.
+/// Prints a message to stderr.
 pub(crate) fn note(text: impl std::fmt::Display) {
     mesh30k_terminal::note(&text.to_string());
 }
 
-/// Nothing when all that was printed is written.
+/// Fails if any earlier write to stdout failed.
 pub(crate) fn complete() -> Result<()> {
-    mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the answer could not be written: {error}"))
+    mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the output could not be written: {error}"))
 }
 
 /// Prints `value` as JSON on one line.
@@ -38,18 +38,18 @@ pub(crate) fn json(value: &impl Serialize) -> Result<()> {
     Ok(())
 }
 
-/// Prints a table with these headings and nothing drawn around it; columns named in `right` hold numbers.
+/// Prints a borderless table. The columns listed in `right` are right-aligned.
 pub(crate) fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
     mesh30k_terminal::table(headings, right, rows).iter().for_each(line);
 }
 
-/// Parts of a million, as a share of 100.
+/// Formats parts per million as a percentage.
 pub(crate) fn percent(ppm: impl Into<u64>) -> String {
     let ppm = ppm.into();
     format!("{}.{:02} %", ppm / 10_000, ppm % 10_000 / 100)
 }
 
-/// A time that lies ahead of the ledger's clock or behind it, in its two largest units: `in 4 min 10 s`, `2 h 5 min ago`.
+/// Formats a time relative to `now`, using its two largest units: `in 4 min 10 s`, `2 h 5 min ago`.
 pub(crate) fn from_now(now: TimeMs, then: TimeMs) -> String {
     let span = match now.0.abs_diff(then.0) {
         ..1_000 => "0 s".to_owned(),
@@ -58,7 +58,7 @@ pub(crate) fn from_now(now: TimeMs, then: TimeMs) -> String {
     if then > now { format!("in {span}") } else { format!("{span} ago") }
 }
 
-/// The hash a text names: 64 hexadecimal digits, or a file by its path.
+/// Parses `text` as 64 hexadecimal digits, or else hashes the file at that path.
 pub(crate) fn hash_of(text: &str) -> Result<Hash> {
     if let Ok(hash) = text.parse() {
         return Ok(hash);
@@ -72,7 +72,7 @@ pub(crate) fn hash_of(text: &str) -> Result<Hash> {
     }
 }
 
-/// An error and its causes as one sentence; a cause that only repeats what was said is left out.
+/// Joins an error and its causes into one line, omitting causes that repeat earlier text.
 pub(crate) fn sentence(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
@@ -87,7 +87,7 @@ pub(crate) fn sentence(error: &anyhow::Error) -> String {
     text
 }
 
-/// What is shown where nothing is known.
+/// Formats a value, or `-` if it is missing.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_from_now() {
+    fn formats_relative_times() {
         let at = |seconds: u64| TimeMs(1_000_000_000 + seconds * 1_000);
         let told = |now, then| from_now(at(now), at(then));
         assert_eq!([told(0, 9), told(0, 250), told(0, 7_500)], ["in 9 s", "in 4 min 10 s", "in 2 h 5 min"]);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_is_named_or_made_of_a_file() {
+    fn hash_is_parsed_or_computed_from_file() {
         let home = tempfile::tempdir().unwrap();
         let file = home.path().join("paper.txt");
         std::fs::write(&file, "rain").unwrap();

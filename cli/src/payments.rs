@@ -1,39 +1,39 @@
-//! A list of payments in a file: CSV or JSON lines, every bad line named.
+//! Parser for batch payment files in CSV or JSON Lines format. Errors include line numbers.
 
 use mesh30k_ledger::operation::MAX_TRANSFERS;
 use mesh30k_ledger::types::Uftns;
 use serde::Deserialize;
 
-use crate::spreadsheet::{fields, lines, separator, with_point};
+use crate::spreadsheet::{fields, lines, normalise_decimal, separator};
 
-/// Bad lines that are told at once, at most.
-const MISTAKES_MAX: usize = 10;
+/// Maximum number of invalid lines reported individually.
+const ERRORS_MAX: usize = 10;
 
-/// One payment as it is written.
+/// A parsed payment. The recipient is still text and has not been resolved to an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Payment {
-    /// Its line, from 1.
+    /// Line number, starting at 1.
     pub(crate) line: usize,
-    /// An account or the name of a key.
+    /// An account or a key name.
     pub(crate) to: String,
     pub(crate) amount: Uftns,
 }
 
-/// What is wrong in a list: a sentence a line, and how many more there are.
+/// Parse errors for a file: one message per invalid line, up to a limit, and a count of the remaining errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BadLines {
-    said: Vec<String>,
+    messages: Vec<String>,
     more: usize,
 }
 
-/// How the lines are written that are no JSON.
+/// The separator and column order of a CSV file.
 #[derive(Clone, Copy)]
 struct Form {
     separator: u8,
     amount_first: bool,
 }
 
-/// A line of JSON.
+/// A payment in JSON Lines format.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Row {
@@ -42,32 +42,34 @@ struct Row {
 }
 
 impl BadLines {
-    /// Adds one; beyond a bound they are only counted.
+    /// Records an invalid line. Lines beyond the limit are only counted.
     pub(crate) fn add(&mut self, line: usize, what: impl std::fmt::Display) {
-        if self.said.len() < MISTAKES_MAX {
-            self.said.push(format!("line {line}: {what}"));
+        if self.messages.len() < ERRORS_MAX {
+            self.messages.push(format!("line {line}: {what}"));
         } else {
             self.more += 1;
         }
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
-        self.said.is_empty()
+        self.messages.is_empty()
     }
 }
 
 impl std::fmt::Display for BadLines {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.said.join("; "))?;
+        write!(f, "{}", self.messages.join("; "))?;
         if self.more > 0 {
-            write!(f, "; and {} lines more", self.more)?;
+            write!(f, "; and {} more lines", self.more)?;
         }
         Ok(())
     }
 }
 
-/// Reads a list. Lines of JSON begin with `{`; others are `to,amount`, under a heading that says so or none. Empty lines and those
-/// that begin with `#` count for nothing.
+/// Parses a payment file.
+///
+/// Lines that start with `{` are JSON. Other lines are `to,amount`, with an optional header. Empty lines and lines that
+/// start with `#` are ignored.
 pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
     let (mut payments, mut bad_lines) = (Vec::new(), BadLines::default());
     let mut form = Form { separator: b',', amount_first: false };
@@ -83,8 +85,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
         match payment(line, form) {
             Ok((to, amount)) if payments.len() < MAX_TRANSFERS => payments.push(Payment { line: number, to, amount }),
             Ok(_) => {
-                bad_lines
-                    .add(number, format!("it is payment {}, and one file holds {MAX_TRANSFERS} at most", place + 1));
+                bad_lines.add(number, format!("payment {} exceeds the limit of {MAX_TRANSFERS} per file", place + 1));
                 break;
             }
             Err(why) => bad_lines.add(number, why),
@@ -93,13 +94,13 @@ pub(crate) fn read(text: &str) -> Result<Vec<Payment>, BadLines> {
     if payments.is_empty() && bad_lines.is_empty() {
         bad_lines.add(
             1,
-            "there is no payment in the file; a line is `ACCOUNT,AMOUNT` or {\"to\":ACCOUNT,\"amount\":AMOUNT}",
+            "the file contains no payments; each line must be `ACCOUNT,AMOUNT` or {\"to\":ACCOUNT,\"amount\":AMOUNT}",
         );
     }
     if bad_lines.is_empty() { Ok(payments) } else { Err(bad_lines) }
 }
 
-/// As much of a line as is shown.
+/// Truncates a line for an error message.
 fn short(line: &str) -> String {
     line.chars().take(60).collect()
 }
@@ -107,7 +108,7 @@ fn short(line: &str) -> String {
 fn payment(line: &str, form: Form) -> Result<(String, Uftns), String> {
     let (to, amount) = if line.starts_with('{') {
         let row: Row = serde_json::from_str(line).map_err(|error| {
-            format!("it is not {{\"to\":\"ACCOUNT\",\"amount\":\"12.5\"}} with the amount as text: {error}")
+            format!("expected {{\"to\":\"ACCOUNT\",\"amount\":\"12.5\"}} with the amount as a string: {error}")
         })?;
         (row.to, row.amount)
     } else {
@@ -117,7 +118,7 @@ fn payment(line: &str, form: Form) -> Result<(String, Uftns), String> {
             (Some(to), Some(amount), 2) => (to.to_owned(), amount.to_owned()),
             _ => {
                 return Err(format!(
-                    "`{}` has not the two fields of `ACCOUNT,AMOUNT`, but {}",
+                    "`{}` must have the two fields `ACCOUNT,AMOUNT`, but has {}",
                     short(line),
                     found.len()
                 ));
@@ -125,11 +126,11 @@ fn payment(line: &str, form: Form) -> Result<(String, Uftns), String> {
         }
     };
     if to.is_empty() {
-        return Err("it does not say who is paid".to_owned());
+        return Err("the recipient is missing".to_owned());
     }
-    let amount: Uftns = with_point(&amount, form.separator)?.parse().map_err(|error| format!("{error}"))?;
+    let amount: Uftns = normalise_decimal(&amount, form.separator)?.parse().map_err(|error| format!("{error}"))?;
     if amount.is_zero() {
-        return Err(format!("amount is 0 for {to}; a payment is at least 0.000001 FTNS"));
+        return Err(format!("amount is 0 for {to}; the minimum is 0.000001 FTNS"));
     }
     Ok((to, amount))
 }
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_say_the_same() {
+    fn csv_and_json_parse_identically() {
         let expected = vec![(2, "bob".to_owned(), 12_500_000), (4, "carol".to_owned(), 1)];
         assert_eq!(rows("to,amount\nbob,12.5\n\ncarol, 0.000001FTNS\n"), expected);
         assert_eq!(rows("To,Amount\nbob,\"12,5\"\n\ncarol,0.000001\n"), expected);
@@ -155,38 +156,38 @@ mod tests {
     }
 
     #[test]
-    fn every_bad_line_is_told_with_its_line() {
+    fn reports_invalid_lines_with_line_numbers() {
         let text = "to,amount\nbob,1\nbob\nbob,1,2\n,1\nbob,1.2345678\nbob,0\nto,amount\n{\"to\":\"bob\",\"amount\":1}\nbob,\"1,500\"\n";
-        let said = read(text).unwrap_err().to_string();
+        let messages = read(text).unwrap_err().to_string();
         for part in [
-            "line 3: `bob` has not the two fields of `ACCOUNT,AMOUNT`, but 1",
-            "line 4: `bob,1,2` has not the two fields of `ACCOUNT,AMOUNT`, but 3",
-            "line 5: it does not say who",
+            "line 3: `bob` must have the two fields `ACCOUNT,AMOUNT`, but has 1",
+            "line 4: `bob,1,2` must have the two fields `ACCOUNT,AMOUNT`, but has 3",
+            "line 5: the recipient is missing",
             "line 6: amount `1.2345678` has more than six decimals",
             "line 7: amount is 0 for bob",
             "line 8: amount `amount` is not a number",
-            "line 9: it is not {\"to\"",
-            "line 10: `1,500` can be read in two ways",
+            "line 9: expected {\"to\"",
+            "line 10: `1,500` is ambiguous",
         ] {
-            assert!(said.contains(part), "`{part}` is not in: {said}");
+            assert!(messages.contains(part), "`{part}` is not in: {messages}");
         }
         assert!(read("").unwrap_err().to_string().contains("no payment"));
         assert!(read("to,amount\n").unwrap_err().to_string().contains("no payment"));
         let many = read(&"bob\n".repeat(25)).unwrap_err().to_string();
-        assert!(many.contains("line 10") && !many.contains("line 11") && many.ends_with("and 15 lines more"), "{many}");
+        assert!(many.contains("line 10") && !many.contains("line 11") && many.ends_with("and 15 more lines"), "{many}");
     }
 
     #[test]
-    fn one_file_is_one_transaction() {
+    fn file_must_fit_one_transaction() {
         assert_eq!(rows(&"bob,1\n".repeat(MAX_TRANSFERS)).len(), MAX_TRANSFERS);
-        let said = read(&"bob,1\n".repeat(MAX_TRANSFERS + 9)).unwrap_err().to_string();
-        assert_eq!(said, "line 1001: it is payment 1001, and one file holds 1000 at most");
+        let messages = read(&"bob,1\n".repeat(MAX_TRANSFERS + 9)).unwrap_err().to_string();
+        assert_eq!(messages, "line 1001: payment 1001 exceeds the limit of 1000 per file");
     }
 
     #[test]
-    fn what_may_be_thousands_is_not_paid_as_decimals() {
+    fn rejects_ambiguous_thousands_separators() {
         for line in ["bob;1.500", "bob\t12.500FTNS", "bob;1,500FTNS"] {
-            assert!(read(line).unwrap_err().to_string().contains("two ways"), "{line}");
+            assert!(read(line).unwrap_err().to_string().contains("is ambiguous"), "{line}");
         }
         for (line, uftns) in [("bob,1.500", 1_500_000), ("bob;1.5000", 1_500_000), ("bob;0.500", 500_000)] {
             assert_eq!(rows(line), [(1, "bob".to_owned(), uftns)]);

@@ -1,12 +1,15 @@
-//! What every command shares: which node it asks, how it prints, where keys are.
+//! Context shared by all commands: the node to query, the output format and the keystore.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use mesh30k_client::ApiClient;
+use mesh30k_client::wallet::Wallet;
 use mesh30k_config::running;
 use mesh30k_keys::identity::read_account_key;
 use mesh30k_keys::keystore::{KeyName, Keystore, PASSPHRASE_VARIABLE, Passphrase};
@@ -15,83 +18,92 @@ use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::{AccountId, SpanMs, TimeMs};
 
-use mesh30k_api::client::ApiClient;
-use mesh30k_api::client::wallet::Wallet;
-
 use crate::exit::UsageError;
-use crate::joined::Joined;
+use crate::failover;
+use crate::joined::JoinedNode;
 use crate::output::{json, line, note, or_dash};
 
-/// Flags that every command takes.
+/// Global flags.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SessionArgs {
-    /// Address of the node to ask; the running local testnet's first node, else the joined node, when none is given.
+    /// API address of the node [default: the running local testnet, or else the joined node]
     #[arg(long, global = true, env = "MESH30K_API", value_name = "URL")]
     api: Option<String>,
-    /// Print JSON instead of tables.
+    /// Print JSON instead of text.
     #[arg(long, global = true)]
     json: bool,
-    /// Folder with the encrypted keys; the running local testnet's when none is given.
+    /// Directory of the encrypted keys [default: that of the running local testnet, or else your own]
     #[arg(long, global = true, env = "MESH30K_KEYS", value_name = "DIR")]
     keys: Option<PathBuf>,
-    /// File with the passphrase of the keys.
+    /// Read the key passphrase from this file.
     #[arg(long, global = true, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
-/// The flags with what the running local testnet adds to them.
+/// The global flags, with defaults from the running local testnet.
 #[derive(Clone)]
 pub(crate) struct Session {
     args: SessionArgs,
     testnet: Option<running::RunningTestnet>,
+    /// Cached API client, set after the node passes the liveness check. It ensures that a command sends all requests to
+    /// one node.
+    client: OnceLock<ApiClient>,
 }
 
 impl SessionArgs {
     /// Looks up the running local testnet, if there is one.
     pub(crate) fn open(self) -> Session {
         let testnet = running::find();
-        Session { args: self, testnet }
+        Session { args: self, testnet, client: OnceLock::new() }
     }
 }
 
 impl Session {
-    /// True when a program reads the answer.
+    /// Returns whether `--json` was given.
     pub(crate) const fn wants_json(&self) -> bool {
         self.args.json
     }
 
-    /// A client of the node to ask.
+    /// Returns an API client for `--api`, or else the local testnet, or else the joined node.
     pub(crate) fn client(&self) -> Result<ApiClient> {
-        let testnet = self.testnet.as_ref().map(|testnet| testnet.living_api().to_owned());
-        let joined = || Joined::find().map(Joined::living_api);
-        let base = self.args.api.clone().or(testnet).map(Ok).or_else(joined).ok_or_else(|| {
-            UsageError(
-                "no node runs here; start one with `mesh30k join` or `mesh30k testnet up`, or name one with --api"
-                    .into(),
-            )
-        })?;
-        Ok(ApiClient::new(&base?))
+        if let Some(client) = self.client.get() {
+            return Ok(client.clone());
+        }
+        let client = match (&self.args.api, &self.testnet) {
+            (Some(api), _) => failover::responsive(api)?,
+            (None, Some(testnet)) => failover::first_responsive(testnet)?,
+            (None, None) => {
+                let advice = "no node is running on this machine; start one with `mesh30k join` or `mesh30k testnet up`, \
+                 or pass --api";
+                failover::responsive(&JoinedNode::find().ok_or_else(|| UsageError(advice.into()))?.reachable_api()?)?
+            }
+        };
+        Ok(self.client.get_or_init(|| client).clone())
     }
 
-    /// Whether commands ask another node than the joined one.
-    pub(crate) const fn asks_elsewhere(&self) -> bool {
+    /// Returns whether commands query a node other than the joined one.
+    pub(crate) const fn uses_other_node(&self) -> bool {
         self.args.api.is_some() || self.testnet.is_some()
     }
 
-    /// All nodes of the running local testnet; none when another node was named.
+    /// Returns a client for each node of the running local testnet. Returns an empty list if `--api` was given.
     pub(crate) fn testnet_nodes(&self) -> Vec<ApiClient> {
         let testnet = self.testnet.as_ref().filter(|_| self.args.api.is_none());
-        testnet.into_iter().flat_map(|testnet| &testnet.nodes).map(|node| ApiClient::new(&node.api)).collect()
+        testnet
+            .into_iter()
+            .flat_map(|testnet| &testnet.nodes)
+            .map(|node| ApiClient::with_timeout(&node.api, TESTNET_NODE_TIMEOUT))
+            .collect()
     }
 
-    /// Where the keys are.
+    /// Returns the keystore.
     pub(crate) fn keystore(&self) -> Result<Keystore> {
         let testnet = self.testnet.as_ref().map(|testnet| testnet.keys.clone());
         let dir = self.args.keys.clone().or(testnet).map_or_else(running::default_keys_dir, Ok)?;
         Ok(Keystore::new(dir))
     }
 
-    /// The passphrase: from the file named, from the environment, from the running testnet, or typed.
+    /// Reads the passphrase from a file, the environment or the running testnet, or else prompts for it.
     pub(crate) fn passphrase(&self, prompt: &str) -> Result<Passphrase> {
         let file = self.args.passphrase_file.clone().or_else(|| {
             let is_testnet_store = self.args.keys.is_none();
@@ -104,12 +116,12 @@ impl Session {
         Ok(Passphrase::new(read_hidden(prompt)?)?)
     }
 
-    /// Unlocks the key called `name`; a path is that of a node's `account.key`, which nothing locks.
+    /// Unlocks the key called `name`. `name` can also be the path of a node's unencrypted `account.key`.
     pub(crate) fn unlock(&self, name: &str) -> Result<SecretKey> {
         Ok(self.unlock_with_account(name)?.0)
     }
 
-    /// As [`Self::unlock`], with the account the key signs for.
+    /// Like [`Self::unlock`], but also returns the key's account.
     fn unlock_with_account(&self, name: &str) -> Result<(SecretKey, AccountId)> {
         if let Some(path) = self.key_file(name) {
             let key = read_account_key(&path)?;
@@ -120,22 +132,26 @@ impl Session {
         let keystore = self.keystore()?;
         keystore.show(&name)?;
         if keystore.waiting(&name)?.is_some() {
-            note(format_args!("Key {name} is being replaced; `mesh30k key rotate {name}` goes on with it."));
+            note(format_args!(
+                "The rotation of key {name} is unfinished; run `mesh30k key rotate {name}` to resume it."
+            ));
         }
-        let passphrase = self.passphrase(&format!("Passphrase of key {name}: "))?;
+        let passphrase = self.passphrase(&format!("Passphrase for key {name}: "))?;
         let opened = keystore.unlock(&name, &passphrase)?;
         Ok((SecretKey::from_seed(*opened.seed()), opened.account()))
     }
 
-    /// The file, if a key is the joined node's or given by a path; names of keys have neither slash nor point.
+    /// Resolves `text` to a key file if it is a path or the name of the joined node's key.
+    ///
+    /// Key names cannot contain `/` or `.`, so text with either character is a path.
     fn key_file(&self, text: &str) -> Option<PathBuf> {
         if text == NODE_KEY && !self.names().0.values().any(|name| name == NODE_KEY) {
-            return Joined::find().map(|joined| joined.folder.account_key());
+            return JoinedNode::find().map(|joined| joined.folder.account_key());
         }
         text.contains(['/', '.']).then(|| PathBuf::from(text))
     }
 
-    /// An account given as `ftns1...`, or by its key as [`Self::unlock`] takes it.
+    /// Resolves an `ftns1...` address, or a key name or path as accepted by [`Self::unlock`].
     pub(crate) fn account(&self, text: &str) -> Result<AccountId> {
         if text.starts_with("ftns1") {
             return Ok(text.parse()?);
@@ -146,7 +162,7 @@ impl Session {
         Ok(self.keystore()?.show(&text.parse()?)?.account)
     }
 
-    /// The public half of a key, named as [`Self::unlock`] takes it.
+    /// Returns the public key for a key name or path as accepted by [`Self::unlock`].
     pub(crate) fn public(&self, name: &str) -> Result<PublicKey> {
         if let Some(path) = self.key_file(name) {
             return Ok(read_account_key(&path)?.public());
@@ -154,7 +170,7 @@ impl Session {
         Ok(PublicKey(self.keystore()?.show(&name.parse()?)?.public))
     }
 
-    /// Carries out one operation with the key called `key`, and says `what` was done, what that made, and in which block.
+    /// Executes an operation signed by `key`. Prints `what`, the IDs of any created records, and the block height.
     pub(crate) fn done(&self, key: &str, op: Operation, what: &str) -> Result<()> {
         let row = self.wallet(key)?.execute(op, FINAL_TIMEOUT)?;
         if self.wants_json() {
@@ -165,8 +181,8 @@ impl Session {
         Ok(())
     }
 
-    /// Carries out one operation with the key called `key`, and says what came of it in the ledger's own sentence.
-    pub(crate) fn told(&self, key: &str, op: Operation) -> Result<()> {
+    /// Executes an operation signed by `key`, and prints the ledger's description of the result.
+    pub(crate) fn execute_and_print(&self, key: &str, op: Operation) -> Result<()> {
         let row = self.wallet(key)?.execute(op, FINAL_TIMEOUT)?;
         if self.wants_json() {
             return json(&row);
@@ -175,7 +191,7 @@ impl Session {
         Ok(())
     }
 
-    /// The folder of a key, named as [`Self::unlock`] takes it.
+    /// Returns the directory of a key, given its name or path as accepted by [`Self::unlock`].
     pub(crate) fn key_folder(&self, name: &str) -> Result<PathBuf> {
         match self.key_file(name) {
             Some(path) => Ok(path.parent().map_or_else(PathBuf::new, Path::to_owned)),
@@ -183,61 +199,64 @@ impl Session {
         }
     }
 
-    /// How accounts are called here: those of the keystore's keys by the key's name, others by their identifier.
+    /// Returns display names for the accounts in the keystore. Other accounts are shown by address.
     pub(crate) fn names(&self) -> Names {
-        // A name is a courtesy: without a readable keystore there are none.
+        // Names are optional, so ignore an unreadable keystore.
         let keys = self.keystore().and_then(|store| Ok(store.list()?)).unwrap_or_default();
         Names(keys.into_iter().map(|key| (key.account, key.name.to_string())).collect())
     }
 
-    /// The wallet of the key called `name`.
+    /// Opens a wallet with the key called `name`.
     pub(crate) fn wallet(&self, name: &str) -> Result<Wallet> {
         let client = self.client()?;
         let (key, account) = self.unlock_with_account(name)?;
         let wallet = Wallet::of_account(client, key, account)?;
-        if wallet.behind_ms() >= BEHIND_MS_TOLD {
+        if wallet.behind_ms() >= CLOCK_LAG_WARN_MS {
             let behind = SpanMs(wallet.behind_ms());
-            note(format_args!("The clock of this machine is {behind} slower than that of the node; set it right."));
+            note(format_args!("The clock of this machine is {behind} behind the node's; please synchronise it."));
         }
         Ok(wallet)
     }
 
-    /// The ledger's time as it is about now: an idle ledger's last block may be seconds old.
+    /// Estimates the current ledger time as the later of the last block's time and the node's clock. An idle ledger's
+    /// last block may be several seconds old.
     pub(crate) fn now(&self) -> Result<TimeMs> {
         let status = self.client()?.status()?;
         Ok(status.final_time.max(status.clock))
     }
 }
 
-/// Names of accounts, for people.
+/// Maps accounts to their key names, for display.
 pub(crate) struct Names(BTreeMap<AccountId, String>);
 
 impl Names {
-    /// What an account is called.
+    /// Returns the account's key name, or else its address.
     pub(crate) fn of(&self, account: &AccountId) -> String {
         self.0.get(account).cloned().unwrap_or_else(|| account.to_string())
     }
 
-    /// What several are called, with commas between.
+    /// Returns the display names of several accounts, separated by commas.
     pub(crate) fn of_all<'a>(&self, accounts: impl IntoIterator<Item = &'a AccountId>) -> String {
         accounts.into_iter().map(|account| self.of(account)).collect::<Vec<_>>().join(", ")
     }
 }
 
-/// What the key of the joined node's account is called, unless the keystore has one of this name.
+/// Key name that refers to the joined node's account, unless the keystore has a key with this name.
 pub(crate) const NODE_KEY: &str = "node";
-/// A clock that is so much behind is told.
-const BEHIND_MS_TOLD: u64 = 10_000;
-/// How long a command waits for its transaction to be final.
+/// Per-node timeout when querying all nodes of the local testnet.
+pub(crate) const TESTNET_NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Warn if the local clock is at least this far behind the node's.
+const CLOCK_LAG_WARN_MS: u64 = 10_000;
+/// Timeout for a transaction to become final.
 pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Reads a line from the terminal without showing it.
+/// Reads a line from the terminal with echo disabled.
 fn read_hidden(prompt: &str) -> Result<String> {
     use rustix::termios::{LocalModes, OptionalActions, isatty, tcgetattr, tcsetattr};
     let terminal = std::io::stdin();
     if !isatty(&terminal) {
         return Err(UsageError(format!(
-            "a passphrase is needed: set {PASSPHRASE_VARIABLE}, name a file with --passphrase-file, or run on a terminal"
+            "a passphrase is needed: set {PASSPHRASE_VARIABLE}, use --passphrase-file, or run in a terminal"
         ))
         .into());
     }
@@ -245,7 +264,7 @@ fn read_hidden(prompt: &str) -> Result<String> {
     let shown = tcgetattr(&terminal).context("reading the terminal's settings")?;
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO);
-    tcsetattr(&terminal, OptionalActions::Flush, &hidden).context("hiding what is typed")?;
+    tcsetattr(&terminal, OptionalActions::Flush, &hidden).context("disabling terminal echo")?;
     let mut text = String::new();
     let read = terminal.read_line(&mut text);
     tcsetattr(&terminal, OptionalActions::Flush, &shown).context("restoring the terminal")?;

@@ -1,4 +1,4 @@
-//! Ending in good order when asked to.
+//! Signal handling for graceful shutdown.
 
 use std::sync::mpsc::SyncSender;
 use std::thread;
@@ -6,7 +6,7 @@ use std::thread;
 use anyhow::Result;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Sends `message` at SIGINT, SIGTERM or SIGHUP, which no longer end the process.
+/// Sends `message` on SIGINT, SIGTERM or SIGHUP instead of terminating the process.
 pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listen = |kind| runtime.block_on(async { signal(kind) });
@@ -25,7 +25,9 @@ pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Re
     Ok(())
 }
 
-/// As under `nohup`, which listening for the signal would undo. It is the lowest bit of the mask.
+/// Returns whether SIGHUP is ignored, as it is under `nohup`. Installing a handler would override that.
+///
+/// SIGHUP is the lowest bit of the `SigIgn` mask.
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());

@@ -1,49 +1,50 @@
-//! Tables as spreadsheets of all countries save them.
+//! Parsing helpers for CSV files exported by spreadsheets in any locale.
 
 use std::borrow::Cow;
 
 use csv::{ReaderBuilder, StringRecord, Trim};
 
-/// What stands between the fields, told by the first line: where a comma begins the decimals it is a semicolon.
+/// Detects the field separator from the first line. Locales with a decimal comma use semicolons.
 pub(crate) fn separator(first: &str) -> u8 {
     [b';', b'\t'].into_iter().find(|byte| first.as_bytes().contains(byte)).unwrap_or(b',')
 }
 
-/// The lines of a table with their numbers from 1, but for empty ones and those that begin with `#`.
+/// Returns the lines with their 1-based numbers, skipping empty lines and `#` comments.
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines().map(str::trim));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
-/// The fields of a line without their quotes.
+/// Splits a line into fields and removes their quotes.
 pub(crate) fn fields(line: &str, separator: u8) -> StringRecord {
     let mut table = ReaderBuilder::new();
     table.delimiter(separator).has_headers(false).flexible(true).trim(Trim::All).buffer_capacity(line.len().max(1));
-    // A text in memory can be read; a line that holds nothing has no fields.
+    // Reading from memory cannot fail. An empty line has no fields.
     table.from_reader(line.as_bytes()).into_records().next().and_then(Result::ok).unwrap_or_default()
 }
 
-/// A number with a decimal point, whose decimals may have followed a comma. What could mean two numbers is refused.
-pub(crate) fn with_point(number: &str, separator: u8) -> Result<Cow<'_, str>, String> {
+/// Converts a decimal comma to a point. Rejects ambiguous numbers such as `1,500`, in which the comma or point could be
+/// a thousands separator.
+pub(crate) fn normalise_decimal(number: &str, separator: u8) -> Result<Cow<'_, str>, String> {
     // A unit may follow the digits.
     let is_group = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count() == 3;
-    // Where commas begin decimals, points group thousands.
+    // In locales with a decimal comma, points group thousands.
     if separator != b','
         && let Some((whole, rest)) = number.split_once('.')
         && (1..=3).contains(&whole.len())
         && !whole.starts_with('0')
         && is_group(rest)
     {
-        return Err(format!("`{number}` can be read in two ways; leave the point out, or add a fourth decimal"));
+        return Err(format!(
+            "`{number}` is ambiguous; remove the point if it groups thousands, or add a fourth decimal place"
+        ));
     }
     match number.split_once(',') {
         None => Ok(Cow::Borrowed(number)),
         Some((whole, decimals)) if !decimals.contains([',', '.']) && !whole.contains('.') && !is_group(decimals) => {
             Ok(Cow::Owned(format!("{whole}.{decimals}")))
         }
-        Some(_) => {
-            Err(format!("`{number}` can be read in two ways; write it with a point before the decimals and no comma"))
-        }
+        Some(_) => Err(format!("`{number}` is ambiguous; use a decimal point and no comma")),
     }
 }
 
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_of_all_countries_are_read_and_keep_their_lines() {
+    fn parses_all_separators_and_keeps_line_numbers() {
         let read = |text: &str| {
             let separator = separator(lines(text).next().unwrap().1);
             let rows = lines(text).map(|(number, line)| (number, fields(line, separator)));
@@ -66,12 +67,12 @@ mod tests {
     }
 
     #[test]
-    fn a_comma_that_can_only_begin_decimals_does() {
+    fn converts_only_unambiguous_decimal_commas() {
         for (number, read) in [("1.5", "1.5"), ("1,5", "1.5"), ("400,25", "400.25"), ("0,0005", "0.0005"), ("7", "7")] {
-            assert_eq!(with_point(number, b',').unwrap(), read);
+            assert_eq!(normalise_decimal(number, b',').unwrap(), read);
         }
         for number in ["1,500", "1,500.25", "1.500,25", "1,500,000"] {
-            assert!(with_point(number, b',').unwrap_err().contains("two ways"), "{number}");
+            assert!(normalise_decimal(number, b',').unwrap_err().contains("is ambiguous"), "{number}");
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Quantities as people read them.
+//! Human-readable formatting of energy, carbon, amounts and times.
 
 use mesh30k_ledger::types::{TimeMs, Uftns};
 
-/// Millijoules in the largest unit that leaves a number above one.
+/// Formats millijoules in the largest unit that gives a value of at least one.
 pub(crate) fn energy(mj: u64) -> String {
     scaled(mj as f64, &[(3.6e9, "kWh"), (3.6e6, "Wh"), (1e3, "J"), (1.0, "mJ")])
 }
 
-/// Micrograms of CO2e likewise.
+/// Formats micrograms of CO2e in the largest unit that gives a value of at least one.
 pub(crate) fn carbon(ug: u64) -> String {
     scaled(ug as f64, &[(1e9, "kg"), (1e6, "g"), (1e3, "mg"), (1.0, "\u{b5}g")])
 }
@@ -20,23 +20,23 @@ fn scaled(value: f64, units: &[(f64, &str)]) -> String {
     if size <= 1.0 { format!("{number:.0} {name}") } else { format!("{number:.decimals$} {name}") }
 }
 
-/// An amount with two decimals, the last one cut; exact amounts stand in the JSON.
+/// Formats an amount, truncated to two decimal places. The JSON output has exact amounts.
 pub(crate) fn ftns(uftns: u64) -> String {
     let cents = uftns / (Uftns::PER_FTNS / 100);
     format!("{}.{:02}", mesh30k_terminal::grouped(cents / 100), cents % 100)
 }
 
-/// Grams a kilowatt-hour with one decimal.
+/// Formats an intensity in g/kWh with one decimal place.
 pub(crate) fn intensity(mg_per_kwh: u64) -> String {
     format!("{}.{}", mg_per_kwh / 1_000, mg_per_kwh % 1_000 / 100)
 }
 
-/// The hour of the day in UTC, two digits.
+/// Formats the UTC hour as two digits.
 pub(crate) fn hour(time: TimeMs) -> String {
     format!("{:02}", time.0 / 3_600_000 % 24)
 }
 
-/// A time in UTC to the minute.
+/// Formats a UTC date and time to the minute.
 pub(crate) fn utc(time: TimeMs) -> String {
     format!("{} {}:{:02} UTC", time.date(), hour(time), time.0 / 60_000 % 60)
 }
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantities_are_short_and_dates_are_right() {
+    fn formats_quantities_and_dates() {
         assert_eq!(
             [energy(0), energy(999), energy(3_600_000_000), energy(90_000)],
             ["0 mJ", "999 mJ", "1.0 kWh", "90.0 J"]

@@ -1,4 +1,4 @@
-//! What a group drives: the application behind the log.
+//! The interface between a Raft group and its replicated state machine.
 
 use std::fmt;
 use std::io;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A place in a group's log. Greater means later; a term has at most one leader, so (term, index) also serves as a
-/// fencing number.
+/// A position in a group's Raft log, ordered by term and then by index. A term has at most one leader, so a position
+/// also serves as a fencing token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
     /// Term of the leader that proposed the entry.
     pub term: u64,
-    /// Index in the log, from 0.
+    /// Zero-based log index.
     pub index: u64,
 }
 
@@ -22,91 +22,96 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// Whether a leader may have an entry ordered, as far as this member is concerned; the error is the sentence for the leader. Called
-/// for each entry that arrives, from any task: it must not block.
+/// Decides whether this member accepts an entry from the leader. The error message is sent back to the leader. The
+/// check runs for each incoming entry, on any async task, so it must not block.
 pub type EntryPolicy = Arc<dyn Fn(&[u8]) -> Result<(), String> + Send + Sync>;
 
-/// Whether [`Application::apply`] may be called now. Called before each entry, from the group's task: it must not block.
-pub type Room = Arc<dyn Fn() -> bool + Send + Sync>;
+/// Backpressure check: returns whether [`Application::apply`] may be called now. Called on the group's task before each
+/// entry, so it must not block.
+pub type CapacityCheck = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// An application's state at a position, as it travels to a member that is too far behind.
+/// A snapshot of an application's state. The leader sends it to members that are too far behind to catch up from the
+/// log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AppSnapshot {
-    /// The last entry the bytes include; `None` while there is nothing to keep.
+    /// The last entry included in the snapshot, or `None` if there is no state yet.
     pub position: Option<LogPosition>,
-    /// The state, at most [`crate::transport::MAX_SNAPSHOT_BYTES`]. An application whose state travels by another way
-    /// (certified, in chunks) puts only a reference here.
+    /// The encoded state, at most [`crate::transport::MAX_SNAPSHOT_BYTES`]. If the application transfers its state
+    /// separately, as certified chunks, this is only a reference to that state.
     pub bytes: Vec<u8>,
 }
 
-/// A snapshot the application will not take: it is malformed, or nothing certifies it.
+/// Error returned when the application rejects a snapshot because it is malformed or not certified.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("snapshot at {position} refused: {reason}")]
+#[error("snapshot at {position} rejected: {reason}")]
 pub struct RestoreRefused {
     /// Position of the snapshot.
     pub position: LogPosition,
-    /// Why, in a sentence.
+    /// Human-readable reason.
     pub reason: String,
 }
 
-/// Receives committed entries in order, each position exactly once per run of the process.
+/// A replicated state machine. It receives committed entries in order, each exactly once per process lifetime.
 ///
-/// After a restart, entries after [`Self::durable_position`] are applied again. An application may apply ahead of what
-/// it makes durable (the ledger's durable position is its last *final* block); the log is then kept from there on,
-/// because entries are purged only up to a snapshot, and a snapshot is at most as new as the durable position.
+/// After a restart, the entries after [`Self::durable_position`] are replayed. An application may apply entries before
+/// it makes them durable (the ledger's durable position is its last *final* block). The log retains those entries,
+/// because it is purged only up to a snapshot, and a snapshot is never newer than the durable position.
 ///
-/// An application that keeps nothing itself returns `None` from [`Self::durable_position`]; its last snapshot, which
-/// the group stores, is restored at start, and the entries after it are applied again.
+/// An application that persists nothing returns `None` from [`Self::durable_position`]. The group then restores the
+/// last stored snapshot at startup and replays the entries after it.
 ///
-/// All methods run on the group's task: they must not block for long.
+/// All methods run on the group's task and must not block for long.
 pub trait Application: Send + 'static {
-    /// Whether there is room for another entry, if it may ever lack; asked for once. While the answer is no, the group waits
-    /// and asks again; nothing else stands still. An application that says no for ever stops its group.
+    /// Returns a backpressure check, or `None` if the application can always accept entries. This method is called
+    /// once. While the check returns `false`, the group keeps polling it and applies nothing, but Raft itself keeps
+    /// running. If the check never returns `true`, the group makes no further progress.
     ///
-    /// Such an application is given nothing before its group runs: what makes room may need the group, and a start that waited
-    /// for it would never end. What a restart has to apply again comes once a leader has said how far the log is committed.
-    fn room(&self) -> Option<Room> {
+    /// An application with such a check receives no entries while the group is starting. The application may need a
+    /// running group to free capacity, so waiting for capacity during startup could deadlock. After a restart, entries
+    /// are replayed once a leader has reported the commit index.
+    fn capacity_check(&self) -> Option<CapacityCheck> {
         None
     }
 
-    /// What this member wants of an entry before it lets a leader append it here; asked for once. It may look at the local clock:
-    /// Raft takes a refusal for a lost message.
+    /// Returns the check that an entry must pass before this member appends it. This method is called once. Raft treats
+    /// a rejected entry like a lost message, so the check may be non-deterministic and may read the local clock.
     fn entry_policy(&self) -> Option<EntryPolicy> {
         None
     }
 
-    /// Executes an entry and returns the response for whoever proposed it. A bad entry is answered, never a failure:
-    /// every member must come to the same result.
+    /// Executes an entry and returns the response for the proposer. An invalid entry must also produce a response and
+    /// must not cause a panic, because every member must reach the same result.
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8>;
 
-    /// A position taken by Raft itself (the first entry of a new leader, a change of members). Whoever sees the skip of
-    /// its own term has applied everything older leaders left behind.
+    /// Advances past a Raft-internal entry: a new leader's blank entry or a membership change. Once this is called for
+    /// the current term, all entries of earlier terms have been applied.
     fn skip(&mut self, position: LogPosition) {
         let _ = position;
     }
 
-    /// The last position the application's stored state includes.
+    /// Returns the position of the last entry included in the application's persisted state.
     fn durable_position(&self) -> Option<LogPosition>;
 
-    /// The state at the durable position (for an application that stores nothing: at the last applied one).
+    /// Returns a snapshot at the durable position, or at the last applied position if the application persists nothing.
     ///
     /// # Errors
-    /// Ends the group: a state that cannot be read cannot be trusted.
+    /// An error stops the group, because unreadable state cannot be trusted.
     fn snapshot(&mut self) -> io::Result<AppSnapshot>;
 
-    /// Whether [`Self::restore`] would take this snapshot. Asked before Raft sees a snapshot from a peer; a refusal
-    /// leaves the group as it was, behind but alive, until the node has brought the state in by its own way.
+    /// Checks whether [`Self::restore`] would accept this snapshot. Called before a snapshot from a peer is passed to
+    /// Raft. After a rejection the group keeps running, but stays behind until the node has fetched the state by other
+    /// means.
     ///
     /// # Errors
-    /// [`RestoreRefused`] with the reason, which the sender is told.
+    /// Returns [`RestoreRefused`] with a reason, which is sent back to the peer.
     fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
         let _ = (position, bytes);
         Ok(())
     }
 
-    /// Replaces the state by a snapshot's; afterwards the durable position (if any) is the snapshot's.
+    /// Replaces the state with a snapshot. Afterwards the durable position, if any, is that of the snapshot.
     ///
     /// # Errors
-    /// [`RestoreRefused`] ends the group, since Raft has already given up the entries before it.
+    /// Returning [`RestoreRefused`] stops the group, because Raft has already discarded the earlier entries.
     fn restore(&mut self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused>;
 }

@@ -1,14 +1,15 @@
-//! Names of Raft groups and of their members.
+//! Identifiers of Raft groups, members and data directories.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A node's id on the ledger, as Raft sees it. Never reused.
+/// A Raft member id, equal to the node's id on the ledger. Ids are never reused.
 pub type MemberId = u64;
 
-/// The random id of a data directory, registered on the ledger: the only way to notice a wiped disk under an old name.
+/// The random id of a data directory, registered on the ledger. It is the only way to detect that a node has lost its
+/// data and rejoined under its old node id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StoreId(pub [u8; 32]);
 
@@ -24,44 +25,45 @@ impl fmt::Debug for StoreId {
     }
 }
 
-/// What a group orders.
+/// The kind of data that a Raft group replicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum GroupKind {
-    /// Blocks of the ledger; voters are the validators.
+    /// Ledger blocks. The voters are the validators.
     Global,
     /// The registry of one sector.
     Sector,
 }
 
-/// Identity of a Raft group. Another epoch or generation is another group, with a log of its own.
+/// The identity of a Raft group. A new epoch or generation starts a separate group with its own log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId {
     pub kind: GroupKind,
-    /// The sector; 0 in the global group.
+    /// The sector number, or 0 for the global group.
     pub sector: u32,
-    /// Validator set or voter set.
+    /// The epoch of the validator set or voter set.
     pub epoch: u32,
-    /// Counts the groups that took over from one another within the epoch, from 0; in the global group the ledger's `Round`.
+    /// Number of times that the group has been replaced within the epoch. For the global group, this is the ledger's
+    /// `Round`.
     pub generation: u32,
 }
 
 impl GroupId {
-    /// Bytes of [`Self::key`].
+    /// Length of [`Self::key`], in bytes.
     pub const KEY_BYTES: usize = 13;
 
-    /// The global group.
+    /// Returns the id of the global group.
     #[must_use]
     pub const fn global(epoch: u32, generation: u32) -> Self {
         Self { kind: GroupKind::Global, sector: 0, epoch, generation }
     }
 
-    /// The group of a sector.
+    /// Returns the id of a sector's group.
     #[must_use]
     pub const fn sector(sector: u32, epoch: u32, generation: u32) -> Self {
         Self { kind: GroupKind::Sector, sector, epoch, generation }
     }
 
-    /// Fixed-width big-endian form: the prefix of the group's keys, and its name on the wire.
+    /// Returns the fixed-width big-endian encoding, used as the group's storage key prefix and as its id on the wire.
     #[must_use]
     pub fn key(&self) -> [u8; Self::KEY_BYTES] {
         let mut key = [0; Self::KEY_BYTES];
@@ -75,7 +77,7 @@ impl GroupId {
         key
     }
 
-    /// Reads [`Self::key`]; `None` unless the bytes are exactly what it writes.
+    /// Decodes the output of [`Self::key`]. Returns `None` for any other input.
     #[must_use]
     pub fn from_key(key: &[u8]) -> Option<Self> {
         let key: &[u8; Self::KEY_BYTES] = key.try_into().ok()?;
@@ -100,9 +102,9 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// Text that does not name a group.
+/// Error returned when a group id cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("\"{text}\" is no group; expected \"global.e0.g0\" or \"sector-3.e0.g0\"")]
+#[error("invalid group id \"{text}\"; expected an id such as \"global.e0.g0\" or \"sector-3.e0.g0\"")]
 pub struct GroupIdError {
     pub text: String,
 }
@@ -121,7 +123,7 @@ impl FromStr for GroupId {
                 None if name == "global" => Self::global(epoch, generation),
                 None => return None,
             };
-            // Only what Display writes: no "+3", no leading zeros, nothing after the generation.
+            // Accept only the canonical form: no "+3", no leading zeros and no trailing text.
             (id.to_string() == text).then_some(id)
         };
         read().ok_or_else(|| GroupIdError { text: text.to_owned() })

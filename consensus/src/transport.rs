@@ -1,4 +1,4 @@
-//! How groups reach their peers: requests in, responses out, over whatever the node provides.
+//! The request-response transport that Raft groups use to reach their peers. The node provides the implementation.
 
 use std::time::Duration;
 
@@ -7,26 +7,27 @@ use futures::future::BoxFuture;
 
 use crate::group::{GroupId, MemberId};
 
-/// Largest entry a group orders.
+/// Maximum size of a log entry, in bytes.
 pub const MAX_ENTRY_BYTES: usize = 4 << 20;
-/// Bytes of entries after which no further entry joins a request.
+/// Batch size limit for an append request, in bytes. Entries are added until the request reaches this size.
 pub const MAX_BATCH_BYTES: usize = 2 << 20;
-/// Largest snapshot.
+/// Maximum size of a snapshot, in bytes.
 pub const MAX_SNAPSHOT_BYTES: usize = 32 << 20;
-/// Room for everything in a frame that is neither entry nor snapshot.
+/// Maximum frame overhead in addition to entries and snapshot data, in bytes.
 const OVERHEAD_BYTES: usize = 256 << 10;
 
-/// Kinds of traffic, so that heartbeats never wait behind bulk: a bridge keeps one stream a peer for each.
+/// Raft traffic classes. The transport keeps one stream per peer and class, so that heartbeats are never blocked behind
+/// bulk data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RaftLane {
-    /// Votes, heartbeats, transfers of leadership: small and urgent.
+    /// Small, latency-sensitive messages: votes, heartbeats and leadership transfers.
     Vote,
     Append,
     Snapshot,
 }
 
 impl RaftLane {
-    /// Largest request on this lane; responses are always small.
+    /// Returns the maximum request size on this lane. Responses are always small.
     #[must_use]
     pub const fn max_request_bytes(self) -> usize {
         match self {
@@ -37,23 +38,24 @@ impl RaftLane {
     }
 }
 
-/// Why a call brought no response.
+/// Error returned when a call produces no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// No connection; worth a pause before the next try.
+    /// The peer is unreachable. Back off before retrying.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    /// The peer did not answer in time.
-    #[error("no answer within {ttl:?}")]
+    /// The peer did not respond in time.
+    #[error("no response within {ttl:?}")]
     Timeout { ttl: Duration },
-    /// The peer, or the bridge on its behalf, refused with a sentence.
+    /// The peer or its transport refused the request, with this message.
     #[error("refused: {0}")]
     Refused(String),
 }
 
-/// Carries one group's requests to a peer and brings back what the peer's [`crate::raft::GroupSet::handle`] returned.
+/// Delivers a request to a peer's [`crate::raft::GroupSet::handle`] and returns the response.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends `request` and waits at most `ttl`. Dropping the future gives up the response, not the request.
+    /// Sends `request` and waits at most `ttl` for the response. Dropping the future discards the response but does not
+    /// cancel the request.
     fn call(
         &self,
         target: MemberId,

@@ -1,5 +1,7 @@
-//! How fast the pure ledger is, on one core and in memory, in processor time: on a machine that others use too, a clock on the
-//! wall would measure them. Signatures count as verified (as in a process that caches verdicts).
+//! Benchmark of block execution, on one core with in-memory state.
+//!
+//! It measures CPU time, because wall-clock time on a shared machine would include other processes. Signature
+//! verification is skipped, as it is in a node that has cached the results.
 //!
 //! `cargo run --release -p mesh30k-ledger --example speed [ACCOUNTS [BLOCKS]]`
 #![allow(
@@ -7,7 +9,7 @@
     clippy::expect_used,
     clippy::disallowed_methods,
     clippy::print_stdout,
-    reason = "a measurement: it reads the clock, prints, and stops at the first surprise"
+    reason = "benchmark: reads the clock, prints, and stops at the first error"
 )]
 
 use std::time::{Duration, Instant};
@@ -30,7 +32,7 @@ use mesh30k_ledger::types::{ChainId, Epoch, Hash, NodeId, Round, TimeMs, Uftns};
 use mesh30k_ledger::{invariants, query, smt};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Says yes: what was verified once is not verified again.
+/// Accepts every signature. Simulates a signature cache that always hits.
 struct Verified;
 
 impl SignatureOracle for Verified {
@@ -44,7 +46,7 @@ impl SignatureOracle for Verified {
 
 const BATCH: usize = 1_000;
 
-/// A key nobody can sign with, which nobody has to.
+/// Returns a public key without a known secret key. The benchmark needs no valid signatures.
 fn public(n: u64) -> PublicKey {
     PublicKey(Hash::of(&n.to_le_bytes()).0)
 }
@@ -73,7 +75,7 @@ fn genesis(accounts: u64) -> Genesis {
         regions: Regions::default(),
         pools: GenesisPools::default(),
         supply_cap: Uftns::ftns(1_000_000_000_000),
-        offices: Vec::new(),
+        roles: Vec::new(),
     }
 }
 
@@ -93,7 +95,7 @@ impl Bench {
         Self { state, context: genesis.context(), validators: genesis.validators.hash(), accounts, draws: 0 }
     }
 
-    /// The next of a fixed sequence of accounts without visible order.
+    /// Returns the next account index of a deterministic pseudo-random sequence.
     fn draw(&mut self) -> u64 {
         self.draws += 1;
         let hash = Hash::of(&self.draws.to_le_bytes());
@@ -142,7 +144,7 @@ impl Bench {
         self.block(transactions)
     }
 
-    /// As many payments, a hundred to a transaction.
+    /// Builds a block with `BATCH` payments, 100 per transaction.
     fn batches(&mut self) -> Block {
         let (mut transactions, mut senders) = (Vec::new(), std::collections::BTreeSet::new());
         while senders.len() < BATCH / 100 {
@@ -158,7 +160,7 @@ impl Bench {
     }
 }
 
-/// A processor's time for the parts of one block, which others on the same machine change little.
+/// CPU time of each stage of executing one block.
 struct Parts {
     hashes: Duration,
     apply: Duration,
@@ -168,7 +170,7 @@ struct Parts {
     payments: u64,
 }
 
-/// How long this thread has had a processor.
+/// Returns the CPU time that this thread has used.
 fn used() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.try_into().unwrap(), time.tv_nsec.try_into().unwrap())
@@ -212,17 +214,17 @@ fn report(name: &str, parts: &[Parts]) {
     let (hashes, apply, tree, whole) = (of(|p| p.hashes), of(|p| p.apply), of(|p| p.tree), of(|p| p.whole));
     let carried_out = of(|p| p.apply.saturating_sub(p.hashes));
     let rate = |time: Duration| payments as f64 / time.as_secs_f64();
-    println!("{name}: {payments} payments a block, medians of {} blocks, processor time", parts.len());
+    println!("{name}: {payments} payments per block, median CPU time of {} blocks", parts.len());
     println!("  apply      {:>8.3} ms   {:>10.0} payments/s", apply.as_secs_f64() * 1e3, rate(apply));
-    println!("    names and messages, which signatures are over  {:>8.3} ms", hashes.as_secs_f64() * 1e3);
-    println!("    the rest   {:>8.3} ms   {:>10.0} payments/s", carried_out.as_secs_f64() * 1e3, rate(carried_out));
+    println!("    transaction ids and signing hashes  {:>8.3} ms", hashes.as_secs_f64() * 1e3);
+    println!("    execution  {:>8.3} ms   {:>10.0} payments/s", carried_out.as_secs_f64() * 1e3, rate(carried_out));
     println!("  state tree {:>8.3} ms", tree.as_secs_f64() * 1e3);
-    println!("  whole      {:>8.3} ms", whole.as_secs_f64() * 1e3);
+    println!("  total      {:>8.3} ms", whole.as_secs_f64() * 1e3);
     println!("  check      {:>8.3} ms", of(|p| p.check).as_secs_f64() * 1e3);
 }
 
 fn main() {
-    let mut arguments = std::env::args().skip(1).map(|text| text.parse::<u64>().expect("a whole number"));
+    let mut arguments = std::env::args().skip(1).map(|text| text.parse::<u64>().expect("arguments must be integers"));
     let accounts = arguments.next().unwrap_or(100_000);
     let blocks = arguments.next().unwrap_or(51);
     let start = Instant::now();

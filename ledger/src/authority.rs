@@ -1,17 +1,18 @@
-//! Who may certify: the validators of the genesis, and those whom hand-overs lead to from there.
+//! Validator-set tracking for light clients: starts at the genesis and follows each validator-set change.
 
 use crate::codec::encode;
 use crate::finality::{Certificate, CertificateError, ValidatorSet};
 use crate::genesis::Genesis;
-use crate::handover::{
-    BlockResult, Handover, HandoverError, MAX_HANDOVER_BYTES, RestartTerms, SignedRestartTerms, VotedHandover,
-};
 use crate::keys::verify;
 use crate::operators::Operators;
 use crate::signing::ChainContext;
 use crate::types::{Epoch, Height, Round};
+use crate::validator_set_change::{
+    BlockResult, MAX_SET_CHANGE_BYTES, RestartTerms, SignedRestartTerms, ValidatorSetChange, ValidatorSetChangeError,
+    VotedSetChange,
+};
 
-/// What a reader knows who began with the genesis and followed hand-overs.
+/// The current validator set, derived from the genesis and the validator-set changes since then.
 #[derive(Debug, Clone)]
 pub struct Authority {
     context: ChainContext,
@@ -22,40 +23,40 @@ pub struct Authority {
     last: Option<Last>,
 }
 
-/// The last hand-over.
+/// The most recent validator-set change.
 #[derive(Debug, Clone)]
 struct Last {
-    /// The last block before it.
+    /// The last block before the change.
     block: BlockResult,
-    /// Who certified until then: theirs are the votes for that block, and for those that an order kept.
+    /// The previous validator set. It signed `block` and, after a restart, any other retained blocks.
     before: ValidatorSet,
-    /// Where an order led to it.
+    /// The restart command's terms, if the operators made the change.
     order: Option<RestartTerms>,
 }
 
-/// Why a certificate does not count.
+/// The reason a certificate is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum AuthorityError {
-    #[error("hand-over {number} does not hold")]
-    Handover {
+    #[error("validator-set change {number} is invalid")]
+    ValidatorSetChange {
         number: usize,
         #[source]
-        source: HandoverError,
+        source: ValidatorSetChangeError,
     },
     #[error(
-        "the certificate is of epoch {epoch}, round {round}; from the genesis, the hand-overs lead to epoch {known_epoch}, \
-         round {known_round}"
+        "the certificate is for epoch {epoch}, round {round}, but the known validator-set changes lead to \
+         epoch {known_epoch}, round {known_round}"
     )]
     OtherEpoch { epoch: Epoch, round: Round, known_epoch: Epoch, known_round: Round },
-    #[error("the certificate is for block {height}, but its validators began after block {last}")]
-    BeforeHandover { height: Height, last: Height },
+    #[error("the certificate is for block {height}, but its validator set became active only after block {last}")]
+    BeforeSetChange { height: Height, last: Height },
     #[error("the certificate is not valid")]
     Certificate(#[from] CertificateError),
 }
 
 impl Authority {
-    /// Before any hand-over.
+    /// Starts with the validator set of the genesis.
     #[must_use]
     pub fn of(genesis: &Genesis) -> Self {
         Self {
@@ -68,80 +69,81 @@ impl Authority {
         }
     }
 
-    /// As one who followed the chain's hand-overs before, given the last two of them: nothing is checked again.
+    /// Resumes from the last two validator-set changes without verifying them. The caller must have verified them
+    /// earlier.
     #[must_use]
-    pub fn resume(genesis: &Genesis, last: &[Handover]) -> Self {
+    pub fn resume(genesis: &Genesis, last: &[ValidatorSetChange]) -> Self {
         let mut authority = Self::of(genesis);
         last.iter().for_each(|handover| authority.enter(handover, handover.leads_to()));
         authority
     }
 
-    /// After these hand-overs, in order, however many they are. Whoever is given them piece by piece [passes](Self::pass) one after the other
-    /// and need not hold them.
+    /// Verifies and applies the given validator-set changes in order. To process a stream of changes without buffering
+    /// it, call [`Self::pass`] for each one.
     ///
     /// # Errors
-    /// The first one that does not hold.
-    pub fn led_by(genesis: &Genesis, handovers: &[Handover]) -> Result<Self, AuthorityError> {
+    /// Returns an error for the first invalid change.
+    pub fn led_by(genesis: &Genesis, validator_set_changes: &[ValidatorSetChange]) -> Result<Self, AuthorityError> {
         let mut authority = Self::of(genesis);
-        for (number, handover) in (1..).zip(handovers) {
-            authority.pass(handover).map_err(|source| AuthorityError::Handover { number, source })?;
+        for (number, handover) in (1..).zip(validator_set_changes) {
+            authority.pass(handover).map_err(|source| AuthorityError::ValidatorSetChange { number, source })?;
         }
         Ok(authority)
     }
 
-    /// Of which chain.
+    /// Returns the chain context.
     #[must_use]
     pub const fn context(&self) -> &ChainContext {
         &self.context
     }
 
-    /// Who certifies now.
+    /// Returns the current validator set.
     #[must_use]
     pub const fn validators(&self) -> &ValidatorSet {
         &self.validators
     }
 
-    /// Whose votes count now.
+    /// Returns the current epoch and round.
     #[must_use]
     pub const fn place(&self) -> (Epoch, Round) {
         (self.epoch, self.round)
     }
 
-    /// Follows one hand-over.
+    /// Verifies and applies one validator-set change.
     ///
     /// # Errors
-    /// What is wrong with it; nothing has changed then.
-    pub fn pass(&mut self, handover: &Handover) -> Result<(), HandoverError> {
+    /// Fails if the change is invalid. `self` is then unchanged.
+    pub fn pass(&mut self, handover: &ValidatorSetChange) -> Result<(), ValidatorSetChangeError> {
         let bytes = encode(handover).len();
-        if bytes > MAX_HANDOVER_BYTES {
-            return Err(HandoverError::TooLarge { bytes });
+        if bytes > MAX_SET_CHANGE_BYTES {
+            return Err(ValidatorSetChangeError::TooLarge { bytes });
         }
         let place = match handover {
-            Handover::Restart(signed) => self.check_restart(signed)?,
-            Handover::Voted(voted) => self.check_voted(voted)?,
+            ValidatorSetChange::Restart(signed) => self.check_restart(signed)?,
+            ValidatorSetChange::Voted(voted) => self.check_voted(voted)?,
         };
         self.enter(handover, place);
         Ok(())
     }
 
-    fn enter(&mut self, handover: &Handover, (epoch, round): (Epoch, Round)) {
+    fn enter(&mut self, handover: &ValidatorSetChange, (epoch, round): (Epoch, Round)) {
         let order = match handover {
-            Handover::Restart(signed) => Some(signed.terms.clone()),
-            Handover::Voted(_) => None,
+            ValidatorSetChange::Restart(signed) => Some(signed.terms.clone()),
+            ValidatorSetChange::Voted(_) => None,
         };
         let before = std::mem::replace(&mut self.validators, handover.validators().clone());
         (self.epoch, self.round) = (epoch, round);
         self.last = Some(Last { block: handover.last(), before, order });
     }
 
-    /// Whether a certificate counts: it is by the validators of now for a block after the hand-over, or the votes it carries are
-    /// for a result that the last order of the operators vouches for by name.
+    /// Verifies a certificate.
     ///
-    /// # Errors
-    /// Why not.
+    /// Normally the current validators must have signed it, and its block must come after the last validator-set
+    /// change. The base block and the retained blocks of the last restart command are exceptions. For these blocks,
+    /// votes from the previous validators are accepted even without a quorum.
     pub fn check(&self, certificate: &Certificate) -> Result<(), AuthorityError> {
         if let Some(Last { order: Some(terms), before, .. }) = &self.last
-            && terms.vouches_for(&BlockResult::of(certificate))
+            && terms.lists_result(&BlockResult::of(certificate))
             && (certificate.epoch, certificate.round) != self.place()
         {
             return Ok(certificate.check_signatures(before, &self.context)?);
@@ -153,47 +155,50 @@ impl Authority {
         }
         let last = self.last.as_ref().map_or(Height(0), |last| last.block.height);
         if certificate.height <= last {
-            return Err(AuthorityError::BeforeHandover { height: certificate.height, last });
+            return Err(AuthorityError::BeforeSetChange { height: certificate.height, last });
         }
         Ok(certificate.verify(&self.validators, &self.context)?)
     }
 
-    /// Where an order leads, if it counts.
-    fn check_restart(&self, signed: &SignedRestartTerms) -> Result<(Epoch, Round), HandoverError> {
+    /// Validates a restart command and returns the epoch and round that it starts.
+    fn check_restart(&self, signed: &SignedRestartTerms) -> Result<(Epoch, Round), ValidatorSetChangeError> {
         let terms = &signed.terms;
         if terms.context != self.context {
-            return Err(HandoverError::OtherChain { found: terms.context.chain, expected: self.context.chain });
+            return Err(ValidatorSetChangeError::OtherChain {
+                found: terms.context.chain,
+                expected: self.context.chain,
+            });
         }
         if let Some(name) = terms.new_chain {
-            return Err(HandoverError::NewChain(name));
+            return Err(ValidatorSetChangeError::NewChain(name));
         }
         if terms.validators.is_empty() || !terms.validators.is_well_formed() {
-            return Err(HandoverError::Validators);
+            return Err(ValidatorSetChangeError::Validators);
         }
         let expected_epoch = if terms.validators == self.validators { self.epoch } else { self.epoch.next() };
         let expected_round = self.round.next();
         if (terms.epoch, terms.round) != (expected_epoch, expected_round) {
             let (epoch, round) = (terms.epoch, terms.round);
-            return Err(HandoverError::Sequence { epoch, round, expected_epoch, expected_round });
+            return Err(ValidatorSetChangeError::Sequence { epoch, round, expected_epoch, expected_round });
         }
         self.check_operators(signed)?;
         let base = terms.base.height;
-        self.check_base(&terms.base).map_err(|_| HandoverError::Base(base))?;
-        // Nothing that an earlier order let stay is undone by a later one.
+        self.check_base(&terms.base).map_err(|_| ValidatorSetChangeError::Base(base))?;
+        // A restart must not revert blocks retained by an earlier restart.
         if self.last.as_ref().is_some_and(|last| base < last.block.height) {
-            return Err(HandoverError::Base(base));
+            return Err(ValidatorSetChangeError::Base(base));
         }
         let mut height = base;
-        for stays in &terms.stays {
+        for retained in &terms.retained {
             height = height.next();
-            if stays.height != height {
-                return Err(HandoverError::Stays(base));
+            if retained.height != height {
+                return Err(ValidatorSetChangeError::Stays(base));
             }
         }
         Ok((terms.epoch, terms.round))
     }
 
-    /// As [`Self::check`], where the last block of an epoch counts as well: nothing may have followed it yet.
+    /// Like [`Self::check`], but also accepts the last block of the previous epoch, which may still be the tip.
     fn check_base(&self, base: &Certificate) -> Result<(), AuthorityError> {
         match &self.last {
             Some(Last { block, before, order: None }) if *block == BlockResult::of(base) => {
@@ -203,31 +208,32 @@ impl Authority {
         }
     }
 
-    /// Where the last block of an epoch leads, if it counts.
-    fn check_voted(&self, voted: &VotedHandover) -> Result<(Epoch, Round), HandoverError> {
-        let VotedHandover { header, certificate, validators } = voted;
+    /// Validates the last block of an epoch and returns the epoch and round that follow it.
+    fn check_voted(&self, voted: &VotedSetChange) -> Result<(Epoch, Round), ValidatorSetChangeError> {
+        let VotedSetChange { header, certificate, validators } = voted;
         let height = header.height;
         if header.chain != self.context.chain {
-            return Err(HandoverError::OtherChain { found: header.chain, expected: self.context.chain });
+            return Err(ValidatorSetChangeError::OtherChain { found: header.chain, expected: self.context.chain });
         }
         if validators.is_empty() || !validators.is_well_formed() || *validators == self.validators {
-            return Err(HandoverError::Validators);
+            return Err(ValidatorSetChangeError::Validators);
         }
-        let said = (header.id(), header.epoch, header.round, height, header.parent);
+        let claimed = (header.id(), header.epoch, header.round, height, header.parent);
         let certified =
             (certificate.block, certificate.epoch, certificate.round, certificate.height, certificate.parent);
-        if said != certified || header.next_validators_hash != validators.hash() {
-            return Err(HandoverError::NotNamed(height));
+        if claimed != certified || header.next_validators_hash != validators.hash() {
+            return Err(ValidatorSetChangeError::NotNamed(height));
         }
-        self.check(certificate).map_err(|_| HandoverError::Base(height))?;
+        self.check(certificate).map_err(|_| ValidatorSetChangeError::Base(height))?;
         Ok((self.epoch.next(), self.round))
     }
 
-    /// Every signature has to hold, so that a proof has no part that may be changed unnoticed.
-    fn check_operators(&self, signed: &SignedRestartTerms) -> Result<(), HandoverError> {
+    /// Verifies the operator signatures. Every signature must be valid, even beyond the threshold. Otherwise anyone
+    /// could alter a proof by appending invalid signatures (malleability).
+    fn check_operators(&self, signed: &SignedRestartTerms) -> Result<(), ValidatorSetChangeError> {
         let (found, threshold) = (signed.signatures.len(), self.operators.threshold);
         if found < usize::from(threshold.max(1)) {
-            return Err(HandoverError::TooFewOperators { found, threshold });
+            return Err(ValidatorSetChangeError::TooFewOperators { found, threshold });
         }
         let message = signed.terms.signing_hash();
         let mut last = None;
@@ -235,7 +241,7 @@ impl Authority {
             let ascends = last.is_none_or(|last| last < one.key);
             let known = self.operators.keys.contains(&one.key);
             if !ascends || !known || !verify(&one.key, message.as_bytes(), &one.signature) {
-                return Err(HandoverError::Signature(one.key));
+                return Err(ValidatorSetChangeError::Signature(one.key));
             }
             last = Some(one.key);
         }

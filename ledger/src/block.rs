@@ -1,4 +1,4 @@
-//! Blocks: a header that is voted on, and the transactions its root names.
+//! Blocks: a signed header and the transactions that it commits to.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -10,16 +10,18 @@ use crate::signing::ChainContext;
 use crate::transaction::{Digester, SignedTransaction};
 use crate::types::{BlockId, Hash};
 
-/// Transactions in one block, at most.
+/// Maximum number of transactions in a block.
 pub const MAX_TRANSACTIONS: usize = 1_000;
-/// Bytes of one encoded block, at most; a Raft entry carries it whole.
+/// Maximum size of an encoded block, in bytes. One Raft entry carries a whole block.
 pub const MAX_BLOCK_BYTES: usize = 4 * 1_024 * 1_024;
-/// Weight of all its transactions, at most: eight times what the base fee aims at by default, and a thousand of most operations. Bytes alone
-/// would let a block mean minutes of work; this is some ten milliseconds of it.
+/// Maximum total weight of a block's transactions. Weight measures execution cost.
+///
+/// The limit is eight times the default target weight and is enough for 1,000 operations of most kinds. A full block
+/// executes in about 10 ms. With only a size limit, a block could take minutes to execute.
 pub const MAX_BLOCK_WEIGHT: u64 = 60_000;
 
 impl SignedHeader {
-    /// That of a block.
+    /// Returns the signed header of a block.
     #[must_use]
     pub const fn of(block: &Block) -> Self {
         Self { header: block.header, signature: block.proposer_signature }
@@ -29,16 +31,16 @@ impl SignedHeader {
 /// A header with its transactions and the proposer's signature.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Block {
-    /// What is voted on.
+    /// The header that validators vote on.
     pub header: Header,
-    /// In the order of execution.
+    /// The transactions, in execution order.
     pub transactions: Vec<SignedTransaction>,
-    /// By the validator key of the proposer, over the header.
+    /// Signature over the header by the proposer's validator key.
     pub proposer_signature: Signature,
 }
 
 impl Block {
-    /// Signs a header over these transactions; sets its `tx_root`.
+    /// Builds a block: sets the header's `tx_root` and signs the header.
     #[must_use]
     pub fn sign(
         mut header: Header,
@@ -51,19 +53,19 @@ impl Block {
         Self { header, transactions, proposer_signature }
     }
 
-    /// The block's name.
+    /// Returns the block id.
     #[must_use]
     pub fn id(&self) -> BlockId {
         self.header.id()
     }
 
-    /// Work that all its transactions cause, in units the base fee is multiplied by.
+    /// Returns the total weight of the transactions. A fee is the weight times the base fee.
     #[must_use]
     pub fn weight(&self) -> u64 {
         self.transactions.iter().map(|signed| signed.tx.weight()).fold(0, u64::saturating_add)
     }
 
-    /// Merkle root over the hashes of the encoded transactions.
+    /// Computes the Merkle root over the hashes of the encoded transactions.
     #[must_use]
     pub fn transactions_root(transactions: &[SignedTransaction]) -> Hash {
         let mut digester = Digester::new();
@@ -71,7 +73,7 @@ impl Block {
         merkle::root(&leaves)
     }
 
-    /// Whether this key signed the header for this chain.
+    /// Returns whether `key` signed the header for this chain.
     #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
         SignedHeader::of(self).is_signed_by(key, context)

@@ -1,6 +1,7 @@
-//! Checkpoints: a recent block, known by other means than the chain itself.
+//! Trusted checkpoints: a recent block, obtained out of band.
 //!
-//! Validators who have left keep their keys, and have nothing to lose by certifying another past to a newcomer who knows only the genesis.
+//! Checkpoints prevent long-range attacks. Former validators keep their keys and have no stake to lose, so they could
+//! certify a different history to a new node that knows only the genesis.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -9,7 +10,7 @@ use std::str::FromStr;
 use crate::finality::{Header, ValidatorSet};
 use crate::types::{BlockId, Epoch, Hash, Height, serde_as_text};
 
-/// A final block and who certified it; as text `HEIGHT:BLOCK:EPOCH:VALIDATORS`.
+/// A final block and the validator set that certified it. The text form is `HEIGHT:BLOCK:EPOCH:VALIDATORS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpoint {
     pub height: Height,
@@ -19,26 +20,27 @@ pub struct Checkpoint {
     pub validators: Hash,
 }
 
-/// Text that is no checkpoint.
+/// Error parsing a trusted checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a checkpoint is HEIGHT:BLOCK:EPOCH:VALIDATORS, as a network file has it")]
+#[error("invalid checkpoint: expected HEIGHT:BLOCK:EPOCH:VALIDATORS, as in a network file")]
 pub struct CheckpointSyntaxError;
 
-/// What can't be of the chain that has the checkpoint.
+/// A block or validator set conflicts with the trusted checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum CheckpointError {
     #[error("block {height} of epoch {epoch} contradicts the checkpoint at block {checkpoint}")]
     Block { height: Height, epoch: Epoch, checkpoint: Height },
-    #[error("the validators of epoch {0} are others than the checkpoint names")]
+    #[error("the validator set of epoch {0} does not match the checkpoint")]
     Validators(Epoch),
 }
 
 impl Checkpoint {
-    /// Whether a block can lie on its chain, along which epochs never fall.
+    /// Checks that a block is consistent with the checkpoint. An earlier block must not have a higher epoch, and a
+    /// later block must not have a lower one.
     ///
     /// # Errors
-    /// [`CheckpointError::Block`].
+    /// Returns [`CheckpointError::Block`] if the block conflicts with the checkpoint.
     pub fn check_block(&self, height: Height, epoch: Epoch, block: BlockId) -> Result<(), CheckpointError> {
         let fits = match height.cmp(&self.height) {
             Ordering::Less => epoch <= self.epoch,
@@ -48,18 +50,19 @@ impl Checkpoint {
         if fits { Ok(()) } else { Err(CheckpointError::Block { height, epoch, checkpoint: self.height }) }
     }
 
-    /// As [`Self::check_block`].
+    /// Applies [`Self::check_block`] to a header.
     ///
     /// # Errors
-    /// [`CheckpointError::Block`].
+    /// Returns [`CheckpointError::Block`] if the header conflicts with the checkpoint.
     pub fn check_header(&self, header: &Header) -> Result<(), CheckpointError> {
         self.check_block(header.height, header.epoch, header.id())
     }
 
-    /// Whether these can be the validators of an epoch. Hand-overs skip no epoch: who checks each can't be led around the checkpoint.
+    /// Checks an epoch's validator set against the checkpoint. Validator-set changes never skip an epoch, so a client
+    /// that checks each one cannot bypass the checkpoint.
     ///
     /// # Errors
-    /// [`CheckpointError::Validators`].
+    /// Returns [`CheckpointError::Validators`] if the checkpoint has a different set for this epoch.
     pub fn check_validators(&self, epoch: Epoch, validators: &ValidatorSet) -> Result<(), CheckpointError> {
         let differs = epoch == self.epoch && validators.hash() != self.validators;
         if differs { Err(CheckpointError::Validators(epoch)) } else { Ok(()) }
@@ -94,7 +97,7 @@ mod tests {
         Checkpoint { height: Height(10), block: Hash([1; 32]), epoch: Epoch(2), validators: Hash([2; 32]) };
 
     #[test]
-    fn only_blocks_that_can_lie_on_its_chain_pass() {
+    fn rejects_blocks_that_conflict_with_checkpoint() {
         let passes = |height, epoch, block| AT.check_block(Height(height), Epoch(epoch), Hash([block; 32])).is_ok();
         assert!(passes(9, 1, 7) && passes(9, 2, 7) && passes(10, 2, 1) && passes(11, 2, 7) && passes(11, 3, 7));
         assert!(!passes(10, 2, 7) && !passes(10, 1, 1), "another block in its place");
@@ -103,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_read_as_it_is_written() {
+    fn text_form_round_trips() {
         assert_eq!(AT.to_string().parse(), Ok(AT));
         for text in [String::new(), "10".to_owned(), format!("{AT}:1")] {
             assert_eq!(text.parse::<Checkpoint>(), Err(CheckpointSyntaxError));

@@ -1,37 +1,38 @@
-//! Strict canonical bytes: one encoding a value (borsh), nothing left over, nothing oversized.
+//! Canonical binary encoding (borsh). Each value has exactly one encoding. Decoding rejects trailing bytes and
+//! oversized input.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
-/// Bytes that are not the canonical encoding of a value.
+/// Error decoding a value from its canonical encoding.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// More bytes than this kind of object may have; nothing was read.
-    #[error("{bytes} bytes, at most {max} are taken")]
+    /// The input exceeds the size limit for this type and was not parsed.
+    #[error("input is {bytes} bytes, the limit is {max}")]
     TooLong {
-        /// How many came.
+        /// Input size in bytes.
         bytes: usize,
-        /// How many may come.
+        /// Size limit in bytes.
         max: usize,
     },
-    /// Cut short, or a field is not what it must be.
+    /// The input is truncated or has an invalid field.
     #[error("malformed or truncated at byte {at} of {bytes}: {reason}")]
     Malformed {
-        /// Where reading stopped.
+        /// Offset at which decoding stopped.
         at: usize,
-        /// How many there were.
+        /// Input size in bytes.
         bytes: usize,
-        /// What the field says.
+        /// The decoder's error message.
         reason: String,
     },
-    /// Bytes after the end of the value.
-    #[error("{extra} bytes are left over after the value")]
+    /// The input continues after the end of the value.
+    #[error("{extra} trailing bytes after the value")]
     Trailing { extra: usize },
-    /// Reads as a value whose canonical bytes are others.
-    #[error("not the canonical encoding of its value")]
+    /// The input decodes, but is not the canonical encoding of the value.
+    #[error("non-canonical encoding")]
     NonCanonical,
 }
 
-/// The canonical bytes of a value.
+/// Returns the canonical encoding of a value.
 #[must_use]
 pub fn encode<T: BorshSerialize + ?Sized>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(256);
@@ -39,17 +40,17 @@ pub fn encode<T: BorshSerialize + ?Sized>(value: &T) -> Vec<u8> {
     bytes
 }
 
-/// As [`encode`], after what is in `bytes` already.
+/// Like [`encode`], but appends to `bytes`.
 pub(crate) fn encode_into<T: BorshSerialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) {
-    // Writing to memory fails only for a collection of 2^32 items, which the limits of every object exclude.
+    // Writing to memory fails only for a collection of 2^32 or more items, which the size limits rule out.
     let written = value.serialize(bytes);
     debug_assert!(written.is_ok(), "encoding in memory cannot fail");
 }
 
-/// Reads exactly one value from at most `max` bytes.
+/// Decodes exactly one value from at most `max` bytes.
 ///
 /// # Errors
-/// Too many bytes, too few, some left over, or another encoding than the canonical one.
+/// Fails if the input is too long, truncated, has trailing bytes or is not canonical.
 pub fn decode<T: BorshDeserialize + BorshSerialize>(bytes: &[u8], max: usize) -> Result<T, CodecError> {
     let value = decode_trusted(bytes, max)?;
     if encode(&value) != bytes {
@@ -58,7 +59,7 @@ pub fn decode<T: BorshDeserialize + BorshSerialize>(bytes: &[u8], max: usize) ->
     Ok(value)
 }
 
-/// As [`decode`], for bytes this machine wrote itself: does not write them again to compare.
+/// Like [`decode`], but skips the canonical-form check. Use it only for bytes that this node wrote.
 pub(crate) fn decode_trusted<T: BorshDeserialize>(bytes: &[u8], max: usize) -> Result<T, CodecError> {
     if bytes.len() > max {
         return Err(CodecError::TooLong { bytes: bytes.len(), max });

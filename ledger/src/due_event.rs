@@ -1,4 +1,4 @@
-//! What happens by itself because its time has come.
+//! Events that a block produces automatically, without a transaction.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -11,16 +11,16 @@ use crate::records::Due;
 use crate::rejection::Rejection;
 use crate::types::{AccountId, EscrowId, Hash, ProposalId, Scope, Uftns};
 
-/// What happened by itself in a block because its time had come.
+/// An event that a block produced automatically, for example when a deadline passed.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DueEvent {
-    /// A proposal moved on.
+    /// A proposal's status changed.
     Proposal { proposal: ProposalId, status: ProposalStatus },
-    /// An escrow's rest went back.
+    /// The remaining funds of an escrow were refunded.
     EscrowRefunded {
         escrow: EscrowId,
-        /// To its opener.
+        /// The account that opened the escrow and receives the refund.
         opener: AccountId,
         amount: Uftns,
     },
@@ -31,78 +31,78 @@ pub enum DueEvent {
         schedule: Hash,
         to: AccountId,
         amount: Uftns,
-        /// Payments still to come.
+        /// Number of payments remaining.
         left: u32,
     },
-    /// A panel was drawn.
+    /// A dispute panel was randomly selected.
     PanelDrawn {
         escrow: EscrowId,
         part: u32,
-        /// Who rules; fewer than three when there are no more reviewers.
+        /// The selected reviewers. Fewer than three if not enough reviewers exist.
         panel: Vec<AccountId>,
     },
-    /// A claim that nobody disputed was paid.
+    /// An undisputed claim was paid.
     ClaimPaid {
         escrow: EscrowId,
         part: u32,
         worker: AccountId,
-        /// How the price came about; nothing when the opener had paid it meanwhile.
+        /// The price breakdown, or `None` if the opener had already paid the part.
         price: Option<Price>,
     },
-    /// A disputed claim was not ruled on in time.
+    /// A disputed claim expired without a ruling.
     ClaimLapsed { escrow: EscrowId, part: u32 },
     /// An auction ended.
     AuctionClosed {
         auction: Hash,
-        /// Who works for it, if a bid was fit.
+        /// The winning bidder, or `None` if there was no eligible bid.
         winner: Option<AccountId>,
-        /// At what price.
+        /// Amount payable to the winner.
         price: Uftns,
     },
-    /// A quarter ended.
+    /// A dividend quarter ended.
     QuarterEnded {
         quarter: u32,
-        /// What its holders are paid, each when something touches it next.
+        /// The quarter's dividend pool. Each holder is paid when a block next modifies its account.
         pool: Uftns,
     },
-    /// Nobody came for the rest of a dividend; it went to the treasury.
+    /// The uncollected remainder of a dividend expired and went to the treasury.
     DividendLapsed { quarter: u32, amount: Uftns },
-    /// An account that was touched got what ended quarters owed it.
+    /// An account received its dividends for past quarters. Dividends are paid when a block modifies the account.
     DividendPaid {
         account: AccountId,
-        /// How much, of all of them.
+        /// Total over all those quarters.
         amount: Uftns,
     },
-    /// Bonded money came free.
+    /// Stake finished unbonding and returned to the balance.
     Unbonded { account: AccountId, amount: Uftns },
-    /// Lent quota went back.
+    /// A quota loan ended and the quota returned to its owner.
     QuotaReturned {
-        /// Which offer it was.
+        /// Id of the quota offer.
         offer: Hash,
-        /// Whose it is.
+        /// The lender.
         owner: AccountId,
-        /// Who had it.
+        /// The borrower.
         borrower: AccountId,
-        /// Units a period.
+        /// Units per period.
         units: u64,
     },
-    /// What an emergency took for a task went back.
+    /// An emergency quota draw ended. The disaster-response task returned the quota to the low-priority tasks.
     QuotaDrawEnded {
         escrow: EscrowId,
         units: u64,
-        /// To so many others.
+        /// Number of tasks whose quota was restored.
         tasks: u64,
     },
-    /// A listing takes no more orders.
+    /// A listing ended and accepts no more orders.
     ListingEnded { listing: Hash, seller: AccountId },
-    /// An account got its part of the emission for what the ledger saw by itself.
+    /// An account received an automatic emission reward for validating or hosting.
     EmissionPaid { account: AccountId, kind: Contribution, amount: Uftns },
-    /// The rules refused what was due, which they never should: a defect of the program. Nothing of it was done, and it is not tried again.
+    /// A scheduled action was rejected, which indicates a bug. It had no effect and is not retried.
     Failed { due: Due, rejection: Rejection },
 }
 
 impl DueEvent {
-    /// The leaf that stands for it in the outcomes root.
+    /// Returns this event's leaf hash in the outcomes tree.
     #[must_use]
     pub fn leaf(&self) -> Hash {
         Hash::derive("mesh30k due leaf v1", &[&encode(self)])

@@ -1,8 +1,8 @@
-//! The whole state as lines of JSON, and back: a state that is read from an export has the same root, byte for byte.
+//! State export and import as JSON Lines. An imported state has exactly the same state root.
 //!
-//! The first line names the format and the block the state is after. Each further line is one entry: its key in hexadecimal, and its
-//! record as JSON, or its bytes in hexadecimal where a record has no JSON form that gives exactly its bytes. Trees are not written:
-//! they follow from the records and are made anew.
+//! The first line gives the format and the tip. Each further line is one entry: its key in hexadecimal and its record
+//! as JSON. A record whose JSON form does not round-trip exactly is written in hexadecimal instead. The state tree is
+//! not exported; the import rebuilds it from the records.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::de::DeserializeOwned;
@@ -16,10 +16,12 @@ use crate::features::carbon::{CreditRecord, CreditTotals, IntensityRecord, Retir
 use crate::features::content::{ContentRecord, PurchaseRecord};
 use crate::features::dividends::DividendRecord;
 use crate::features::emergency::EmergencyRecord;
-use crate::features::emission::{ContributionRecord, EarningsRecord, EmissionRecord, PeriodRecord, SittingRecord};
+use crate::features::emission::{
+    ContributionRecord, EarningsRecord, EmissionRecord, PeriodRecord, RewardIntervalRecord,
+};
 use crate::features::escrow::{ClaimRecord, Escrow};
 use crate::features::freeze::FreezeRecord;
-use crate::features::governance::{OfficeRecord, Proposal, VoteRecord};
+use crate::features::governance::{Proposal, RoleRecord, VoteRecord};
 use crate::features::grants::{GrantPeriod, GrantRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
 use crate::features::payments::ScheduleRecord;
@@ -29,7 +31,9 @@ use crate::features::quota::{QuotaDraw, QuotaOffer, QuotaRecord};
 use crate::features::reputation::ReputationRecord;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::hardware::HardwareRecord;
-use crate::features::topology::{AgentRecord, AnchorRecord, ClusterRecord, NodeRecord, SectorRecord, Sponsorship};
+use crate::features::topology::{
+    AgentRecord, ClusterRecord, NodeRecord, SectorAttestationRecord, SectorRecord, Sponsorship,
+};
 use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::EpochRecord;
 use crate::fees::BaseFee;
@@ -46,13 +50,13 @@ mod importer;
 
 pub use importer::Importer;
 
-/// What the first line says.
+/// Format name in the header line.
 const FORMAT: &str = "mesh30k ledger export v1";
-/// Why a line is refused that can be read.
-const NOT_AS_WRITTEN: &str = "it is not written as an export writes it";
-/// Entries read at once.
+/// Error text for a line that parses but is not in canonical form.
+const NOT_CANONICAL: &str = "not in canonical form";
+/// Number of entries read per scan.
 const PAGE: usize = 1_024;
-/// Bytes of one line, at most: twice the largest record in hexadecimal.
+/// Maximum line length in bytes: twice the size of the largest record in hexadecimal.
 const MAX_LINE_BYTES: usize = 1 << 24;
 
 #[derive(Serialize, Deserialize)]
@@ -74,23 +78,24 @@ struct Line {
     bytes: Option<String>,
 }
 
-/// Lines that are no export of a state.
+/// Error importing a state export.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum ImportError {
-    #[error("line {line} is no first line of a `{FORMAT}`: {reason}")]
+    #[error("line {line} is not a valid `{FORMAT}` header: {reason}")]
     Head { line: u64, reason: String },
-    #[error("line {line} cannot be read: {reason}")]
+    #[error("line {line} is invalid: {reason}")]
     Line { line: u64, reason: String },
-    #[error("line {line} does not come after the one before it; keys stand in ascending order, each once")]
+    #[error("line {line} is out of order; keys must be unique and ascending")]
     Order { line: u64 },
-    #[error("the records give state root {found}, the first line of the state says {expected}")]
+    #[error("the records have state root {found}, but the export header says {expected}")]
     Root { found: Hash, expected: Hash },
-    #[error("state cannot be rebuilt")]
+    #[error("cannot rebuild the state")]
     State(#[from] StateError),
 }
 
-/// What is written of a state, in order: what is committed to, and the history of blocks that follows from the headers.
+/// The exported key prefixes, in order. They cover the records under the state root and the block history, which is
+/// derived from the headers.
 const DOMAINS: [&[u8]; 7] = [
     &[keyspace::BLOCKS],
     &[keyspace::ACCOUNTS],
@@ -101,10 +106,10 @@ const DOMAINS: [&[u8]; 7] = [
     &[keyspace::TOPOLOGY],
 ];
 
-/// Hands out the lines of a state, without line ends.
+/// Exports the state by calling `each` for every line, without a line terminator.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn export(state: &dyn StateRead, mut each: impl FnMut(String)) -> Result<(), StateError> {
     each(text(&Head { format: FORMAT.into(), tip: query::tip(state)? })?);
     for domain in DOMAINS {
@@ -126,11 +131,11 @@ pub fn export(state: &dyn StateRead, mut each: impl FnMut(String)) -> Result<(),
     Ok(())
 }
 
-/// Rebuilds the state of an export: everything there is to write. Its root is what its first line says, else it is refused; whether
-/// that root is to be trusted is for a certificate to say.
+/// Rebuilds a state from an export and returns all entries to write. The state root must match the header line. The
+/// caller must check that root against a certificate.
 ///
 /// # Errors
-/// Lines that are no export, or whose records have another root.
+/// Fails if the export is malformed or its records have a different root.
 pub fn import<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<ChangeSet, ImportError> {
     let mut lines = lines.into_iter();
     let mut importer = Importer::begin(1, lines.next().unwrap_or_default())?;
@@ -144,10 +149,11 @@ pub fn import<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<ChangeSet,
 }
 
 fn text<T: Serialize>(value: &T) -> Result<String, StateError> {
-    serde_json::to_string(value).map_err(|error| StateError::Storage(format!("a line cannot be written: {error}")))
+    serde_json::to_string(value)
+        .map_err(|error| StateError::Storage(format!("cannot serialise an export line: {error}")))
 }
 
-/// The kind of the record under a key, and the record as JSON; nothing where it has no JSON form.
+/// Returns the kind and JSON form of the record under a key, or `None` if it has no JSON form.
 #[must_use]
 pub fn record(key: &[u8], value: &[u8]) -> Option<(&'static str, Value)> {
     let form = form_of(key)?;
@@ -158,7 +164,7 @@ fn line(key: &[u8], value: &[u8]) -> Line {
     let name = hex::encode(key);
     let bytes = || Line { key: name.clone(), kind: None, record: None, bytes: Some(hex::encode(value)) };
     let Some(form) = form_of(key) else { return bytes() };
-    // Only what reads back as exactly these bytes is written as a record.
+    // Use JSON only if it round-trips to exactly these bytes.
     match (form.to_json)(key, value).filter(|record| (form.to_bytes)(record.clone()).as_deref() == Ok(value)) {
         Some(record) => Line { key: name, kind: Some(form.kind.into()), record: Some(record), bytes: None },
         None => bytes(),
@@ -167,33 +173,33 @@ fn line(key: &[u8], value: &[u8]) -> Line {
 
 fn entry(line: &str) -> Result<Entry, String> {
     if line.len() > MAX_LINE_BYTES {
-        return Err(format!("it has {} bytes, at most {MAX_LINE_BYTES} are taken", line.len()));
+        return Err(format!("the line is {} bytes, the limit is {MAX_LINE_BYTES}", line.len()));
     }
     let read: Line = serde_json::from_str(line).map_err(|error| error.to_string())?;
-    let key = hex::decode(&read.key).map_err(|error| format!("its key: {error}"))?;
+    let key = hex::decode(&read.key).map_err(|error| format!("invalid key: {error}"))?;
     let is_beside = key.starts_with(keyspace::BLOCK_PEAKS) && key != keyspace::BLOCK_PEAKS;
     if is_beside || !DOMAINS.iter().any(|domain| key.starts_with(domain)) {
-        return Err("its key names nothing an export holds".into());
+        return Err("the key is outside the exported key ranges".into());
     }
     let value = match (read.record, read.bytes) {
-        (None, Some(bytes)) => hex::decode(bytes).map_err(|error| format!("its bytes: {error}"))?,
+        (None, Some(bytes)) => hex::decode(bytes).map_err(|error| format!("invalid `bytes` field: {error}"))?,
         (record, None) => {
-            let form = form_of(&key).ok_or("records of its key have no JSON form")?;
+            let form = form_of(&key).ok_or("records under this key have no JSON form")?;
             if read.kind.as_deref() != Some(form.kind) {
-                return Err(format!("its key is that of a record of kind {}", form.kind));
+                return Err(format!("the key requires a record of kind {}", form.kind));
             }
             (form.to_bytes)(record.unwrap_or(Value::Null))?
         }
-        _ => return Err("it has a record and bytes".into()),
+        _ => return Err("both `record` and `bytes` are set".into()),
     };
-    // One state is one file: what says the same in other words is refused as well.
+    // Reject non-canonical lines, so that each state has exactly one valid export.
     if text(&self::line(&key, &value)).as_deref() != Ok(line) {
-        return Err(NOT_AS_WRITTEN.into());
+        return Err(NOT_CANONICAL.into());
     }
     Ok((key, value))
 }
 
-/// How records under a prefix are written.
+/// JSON conversion for the records under one key prefix.
 struct Form {
     prefix: &'static [u8],
     kind: &'static str,
@@ -206,7 +212,7 @@ fn to_json<T: BorshDeserialize + Serialize>(key: &[u8], value: &[u8]) -> Option<
 }
 
 fn to_bytes<T: BorshSerialize + DeserializeOwned>(record: Value) -> Result<Vec<u8>, String> {
-    let record: T = serde_json::from_value(record).map_err(|error| format!("its record: {error}"))?;
+    let record: T = serde_json::from_value(record).map_err(|error| format!("invalid record: {error}"))?;
     Ok(encode(&record))
 }
 
@@ -233,11 +239,11 @@ forms! {
     ContributionRecord::PREFIX => "contribution": ContributionRecord,
     EmissionRecord::KEY => "emission": EmissionRecord,
     PeriodRecord::PREFIX => "period": PeriodRecord,
-    SittingRecord::KEY => "sitting": SittingRecord,
+    RewardIntervalRecord::KEY => "sitting": RewardIntervalRecord,
     EarningsRecord::PREFIX => "earnings": EarningsRecord,
     ContentRecord::PREFIX => "content": ContentRecord,
     PurchaseRecord::PREFIX => "purchase": PurchaseRecord,
-    AnchorRecord::PREFIX => "anchor": AnchorRecord,
+    SectorAttestationRecord::PREFIX => "anchor": SectorAttestationRecord,
     AuctionRecord::PREFIX => "auction": AuctionRecord,
     ReputationRecord::PREFIX => "reputation": ReputationRecord,
     CalibrationRecord::PREFIX => "calibration": CalibrationRecord,
@@ -271,7 +277,7 @@ forms! {
     keyspace::OPERATORS => "operators": Operators,
     Proposal::PREFIX => "proposal": Proposal,
     VoteRecord::PREFIX => "vote": VoteRecord,
-    OfficeRecord::PREFIX => "office": OfficeRecord,
+    RoleRecord::PREFIX => "role": RoleRecord,
     FreezeRecord::PREFIX => "freeze": FreezeRecord,
     NodeRecord::PREFIX => "node": NodeRecord,
     HardwareRecord::PREFIX => "hardware": HardwareRecord,
@@ -280,7 +286,7 @@ forms! {
     ClusterRecord::PREFIX => "cluster": ClusterRecord,
 }
 
-/// The first bytes of a key tell its kind: one byte for accounts and escrows, two for everything else.
+/// Looks up the conversion by key prefix: one byte for accounts and escrows, two for all other records.
 fn form_of(key: &[u8]) -> Option<&'static Form> {
     FORMS.iter().find(|form| key.starts_with(form.prefix))
 }

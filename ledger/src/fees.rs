@@ -1,4 +1,5 @@
-//! What a unit of transaction weight costs: moves with how full blocks are, damped.
+//! The base fee: the price per unit of transaction weight. It rises gradually when blocks are full and falls when they
+//! are empty.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,10 +8,11 @@ use crate::parameters::{Parameter, Parameters};
 use crate::types::Uftns;
 
 const MILLIONTHS: u128 = 1_000_000;
-/// The largest step: an eighth.
+/// Damping divisor. The fee changes by at most 1/8 per block.
 const DAMPING: u128 = 8;
 
-/// The price of a unit of weight in millionths of a uFTNS (fine enough that an eighth of the smallest price is not lost).
+/// The price per unit of weight, in millionths of a uFTNS. With whole uFTNS, a 1/8 adjustment of a low price would
+/// round to zero.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
 )]
@@ -18,27 +20,28 @@ const DAMPING: u128 = 8;
 pub struct BaseFee(pub u64);
 
 impl BaseFee {
-    /// This many whole uFTNS.
+    /// Creates a base fee from whole uFTNS.
     #[must_use]
     pub const fn whole(uftns: u64) -> Self {
         Self(uftns.saturating_mul(1_000_000))
     }
 
-    /// What so much weight costs, rounded up.
+    /// Returns the fee for `weight`, rounded up.
     #[must_use]
     pub fn fee(self, weight: u64) -> Uftns {
         let millionths = u128::from(self.0).saturating_mul(u128::from(weight));
         Uftns(u64::try_from(millionths.div_ceil(MILLIONTHS)).unwrap_or(u64::MAX))
     }
 
-    /// The price for the block after one of this weight: unchanged at the target, an eighth more at twice the target and above, an
-    /// eighth less after an empty block (the rule of EIP-1559), between the bounds of the parameters.
+    /// Returns the next base fee after a block of this weight, using the EIP-1559 rule. The fee is unchanged at the
+    /// target weight, rises by 1/8 at twice the target or more, and falls by 1/8 after an empty block. The result is
+    /// clamped to the parameter bounds.
     #[must_use]
     pub fn after(self, weight: u64, parameters: &Parameters) -> Self {
         Self(damped(self.0, weight, parameters.get(Parameter::TargetBlockWeight))).within(parameters)
     }
 
-    /// Within the bounds of the parameters: never below the base fee, never above its ceiling (the base fee where that is higher).
+    /// Clamps the fee between `base_fee_uftns` and `base_fee_max_uftns`. The minimum wins if it exceeds the maximum.
     #[must_use]
     pub fn within(self, parameters: &Parameters) -> Self {
         let floor = Self::whole(parameters.get(Parameter::BaseFee));
@@ -47,7 +50,8 @@ impl BaseFee {
     }
 }
 
-/// A rate after so much use: unchanged at the target, an eighth more at twice the target and above, an eighth less without use.
+/// Adjusts a price according to usage. The price is unchanged at the target, rises by 1/8 at twice the target or more,
+/// and falls by 1/8 with no usage.
 pub(crate) fn damped(rate: u64, used: u64, target: u64) -> u64 {
     let (rate, target) = (u128::from(rate), u128::from(target).max(1));
     let used = u128::from(used).min(target.saturating_mul(2));

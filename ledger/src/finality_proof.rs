@@ -1,4 +1,4 @@
-//! The light client's first half: that a block is final and led to this state, for whoever holds nothing but the genesis.
+//! Finality proofs. They let a light client verify a block's finality and resulting state, using only the genesis.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,52 +7,52 @@ use serde::{Deserialize, Serialize};
 use crate::authority::{Authority, AuthorityError};
 use crate::finality::{Certificate, Commitment, Header};
 use crate::genesis::Genesis;
-use crate::handover::Handover;
 use crate::types::BlockId;
+use crate::validator_set_change::ValidatorSetChange;
 
-/// A block's header, what came of it, and why to believe both.
+/// A block's header and commitment, with the proof that both are final.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct FinalityProof {
     /// The block's header.
     pub header: Header,
-    /// What the validators vouched for.
+    /// The commitment that the validators signed.
     pub commitment: Commitment,
-    /// That they did.
+    /// The validators' certificate.
     pub certificate: Certificate,
-    /// How the right to certify came from the validators of the genesis to them, in order; none in epoch 0.
+    /// All validator-set changes from the genesis up to the certificate's validator set, in order. Empty in epoch 0.
     #[serde(default)]
-    pub handovers: Vec<Handover>,
+    pub validator_set_changes: Vec<ValidatorSetChange>,
 }
 
-/// Why it proves nothing.
+/// The reason a finality proof is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum FinalityProofError {
-    #[error("the certificate is for another block ({found}) than the header ({expected})")]
+    #[error("the certificate is for block {found}, but the header is block {expected}")]
     WrongBlock { found: BlockId, expected: BlockId },
     #[error("the header's {0} differs from the certificate's")]
     HeaderMismatch(&'static str),
     #[error("the certificate cannot be traced back to the genesis")]
     Authority(#[from] AuthorityError),
-    #[error("the commitment's parts do not make the hash that was certified")]
+    #[error("the commitment does not match the certified hash")]
     WrongCommitment,
 }
 
 impl FinalityProof {
-    /// Checks everything with nothing but the genesis.
+    /// Verifies the proof against the genesis.
     ///
     /// # Errors
-    /// The first thing that does not fit.
+    /// Returns the first check that fails.
     pub fn verify(&self, genesis: &Genesis) -> Result<(), FinalityProofError> {
-        let authority = Authority::led_by(genesis, &self.handovers)?;
+        let authority = Authority::led_by(genesis, &self.validator_set_changes)?;
         check(&authority, &self.header, &self.commitment, &self.certificate)
     }
 }
 
-/// As [`FinalityProof::verify`], for whoever has followed the hand-overs already.
+/// Like [`FinalityProof::verify`], for a caller that has already verified the validator-set changes.
 ///
 /// # Errors
-/// The first thing that does not fit.
+/// Returns the first check that fails.
 pub fn check(
     authority: &Authority,
     header: &Header,

@@ -1,4 +1,4 @@
-//! The first state: a file people can read, named by the hash of its canonical bytes.
+//! The genesis: a human-readable definition of the initial state, identified by the hash of its canonical encoding.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 use crate::codec::encode;
-use crate::features::emission::{PeriodRecord, SittingRecord};
-use crate::features::governance::{Office, OfficeRecord, TERM_MS};
+use crate::features::emission::{PeriodRecord, RewardIntervalRecord};
+use crate::features::governance::{ElectedRole, RoleRecord, TERM_MS};
 use crate::features::topology::{NodeRecord, NodeRegistration, Service, index};
 use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::EpochRecord;
@@ -24,122 +24,122 @@ use crate::types::{
     period_of,
 };
 
-/// What a chain begins with.
+/// The initial state of a chain.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Genesis {
     pub chain: ChainId,
-    /// Block time of the beginning.
+    /// Block time at which the chain starts.
     pub time: TimeMs,
     /// The validators of epoch 0.
     pub validators: ValidatorSet,
-    /// Nodes 1, 2, 3 ... in order; validators are among them.
+    /// The initial nodes, with ids 1, 2, 3 and so on. Must include the validators.
     pub nodes: Vec<GenesisNode>,
-    /// Who owns what.
+    /// The initial accounts and their balances.
     pub accounts: Vec<GenesisAccount>,
-    /// Who freezes and thaws.
+    /// The operator keys that authorise freezes and thaws.
     pub operators: Operators,
-    /// Where they differ from the defaults.
+    /// Parameters that differ from their defaults.
     #[serde(default)]
     pub parameters: Parameters,
     /// Carbon intensities and the access list.
     pub regions: Regions,
-    /// What the pools start with.
+    /// Initial balances of the pools.
     #[serde(default)]
     pub pools: GenesisPools,
-    /// No path mints above it.
+    /// Maximum total amount of FTNS that can be minted.
     pub supply_cap: Uftns,
-    /// Who holds an office from the beginning.
+    /// The initial role holders.
     #[serde(default)]
-    pub offices: Vec<GenesisOffice>,
+    pub roles: Vec<GenesisRole>,
 }
 
-/// An office of the beginning; its term begins with the chain.
+/// An initial role assignment. Its term starts at the genesis time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
-pub struct GenesisOffice {
-    pub office: Office,
+pub struct GenesisRole {
+    pub role: ElectedRole,
     pub account: AccountId,
 }
 
-/// A node of the beginning.
+/// A node registered in the genesis.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct GenesisNode {
     pub account: AccountId,
-    /// What it would say about itself when registering.
+    /// The node's registration data.
     #[serde(flatten)]
     pub registration: NodeRegistration,
-    /// Attested on-site or contracted renewable share, parts per million.
+    /// Attested share of energy from on-site or contracted renewables, in parts per million.
     #[serde(default)]
     pub renewable_ppm: u32,
 }
 
-/// An account of the beginning.
+/// An account created in the genesis.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct GenesisAccount {
-    /// Who signs for it; its identifier follows.
+    /// The key policy, from which the account id is derived.
     pub policy: KeyPolicy,
-    /// What it owns.
+    /// The initial balance.
     pub balance: Uftns,
-    /// Where it is, attested by whoever made the genesis.
+    /// The account's region. It counts as attested.
     #[serde(default)]
     pub region: Option<Region>,
 }
 
-/// What the pools start with; counts as minted.
+/// Initial balances of the pools. They count as minted.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct GenesisPools {
-    /// Pays green discounts.
+    /// The pool that pays green discounts.
     pub carbon_pool: Uftns,
-    /// Pays access discounts.
+    /// The fund that pays regional access discounts.
     pub access_fund: Uftns,
-    /// Remainders.
+    /// The treasury, which also receives rounding remainders.
     pub treasury: Uftns,
 }
 
-/// A genesis that cannot begin a chain.
+/// The reason a genesis is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum GenesisError {
-    #[error("validators must be in ascending order of node, with distinct keys, and at least one")]
+    #[error("the validator set must be non-empty, ordered by node id, and have distinct keys")]
     Validators,
     #[error("validator node {0} is not among the {1} nodes")]
     UnknownValidator(NodeId, usize),
-    #[error("operators: the threshold must lie between 1 and the number of distinct keys (at most 16)")]
+    #[error("the operator threshold must be between 1 and the number of distinct keys (at most 16)")]
     Operators,
-    #[error("the key policy of account {0} cannot be satisfied or is not in order")]
+    #[error("the key policy of account {0} has an invalid threshold or unsorted keys")]
     Policy(AccountId),
-    #[error("account {0} stands twice")]
+    #[error("duplicate account {0}")]
     AccountTwice(AccountId),
-    #[error("node {0} repeats the account, store id or transport key of another")]
+    #[error("node {0} has the same account, store id or transport key as another node")]
     NodeTwice(NodeId),
     #[error("node {node}: {reason}")]
     Node { node: NodeId, reason: String },
-    #[error("{parameter} is {found}, {min} to {max} are allowed")]
+    #[error("{parameter} is {found}, the allowed range is {min} to {max}")]
     Parameter { parameter: Parameter, found: u64, min: u64, max: u64 },
     #[error("balances and pools add up to more than the supply cap of {0}")]
     Supply(Uftns),
-    #[error("state cannot be used")]
+    #[error("cannot build the genesis state")]
     State(#[from] StateError),
 }
 
 impl Genesis {
-    /// Names the genesis, and is the parent of block 1.
+    /// Returns the genesis hash, which is also the parent of block 1.
     #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k genesis v1", &[&encode(self)])
     }
 
-    /// What signatures of this chain name.
+    /// Returns the context that binds signatures to this chain.
     #[must_use]
     pub fn context(&self) -> ChainContext {
         ChainContext { chain: self.chain, genesis: self.hash() }
     }
 
-    /// Everything there is to write before block 1.
+    /// Returns all entries of the state before block 1.
     ///
     /// # Errors
-    /// A genesis that contradicts itself.
+    /// Fails if the genesis is inconsistent.
     pub fn initial_changes(&self) -> Result<ChangeSet, GenesisError> {
         self.check()?;
         let mut changes = ChangeSet::new();
@@ -184,7 +184,7 @@ impl Genesis {
         let first = EpochRecord { validators: self.validators.clone(), ended: None };
         put(EpochRecord::key(Epoch(0)), encode(&first));
         let accounts = self.validators.0.iter().map(|seat| seat.account).collect();
-        put(SittingRecord::KEY.to_vec(), encode(&SittingRecord { since: self.time, accounts }));
+        put(RewardIntervalRecord::KEY.to_vec(), encode(&RewardIntervalRecord { since: self.time, accounts }));
         let emission = Uftns(self.parameters.get(Parameter::EmissionPerPeriod));
         let period = PeriodRecord { emission, ..PeriodRecord::default() };
         put(PeriodRecord::key(period_of(self.time)), encode(&period));
@@ -194,9 +194,9 @@ impl Genesis {
         if let Some(&version) = self.parameters.0.get(&Parameter::ProtocolVersion) {
             put(ProtocolRecord::KEY.to_vec(), encode(&ProtocolRecord { version, ..ProtocolRecord::default() }));
         }
-        for entry in &self.offices {
-            let record = OfficeRecord { since: self.time, until: self.time.plus_ms(TERM_MS) };
-            put(OfficeRecord::key(entry.office, &entry.account), encode(&record));
+        for entry in &self.roles {
+            let record = RoleRecord { since: self.time, until: self.time.plus_ms(TERM_MS) };
+            put(RoleRecord::key(entry.role, &entry.account), encode(&record));
         }
         let state_root = smt::update(&MemoryState::new(), &mut changes)?;
         let tip = Tip { height: Height(0), block: self.hash(), time: self.time, state_root, round: Round(0) };

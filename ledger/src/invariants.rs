@@ -1,4 +1,4 @@
-//! What must hold after every block. A breach is a bug: the node halts with a report that says what.
+//! Ledger invariants, checked after every block. A violation is a bug, so the node halts and reports it.
 
 use crate::features::auction::AuctionRecord;
 use crate::features::carbon::{CreditRecord, CreditTotals};
@@ -14,48 +14,48 @@ use crate::query;
 use crate::records::{Account, Totals};
 use crate::state::{ChangeSet, StateError, StateRead, decode_record, keyspace};
 
-/// What does not hold.
+/// A violated ledger invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
-pub enum Breach {
-    #[error("money is not conserved: {0:?}")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
+pub enum InvariantViolation {
+    #[error("token supply is not conserved: {0:?}")]
     Conservation(Box<Totals>),
-    #[error("{what} add up to {found}, the running total says {expected}")]
+    #[error("{what} sum to {found}, but the running total is {expected}")]
     Sum { what: &'static str, found: u128, expected: u128 },
-    #[error("{what} changed by {found}, their running total by {expected}")]
+    #[error("{what} changed by {found}, but their running total changed by {expected}")]
     Step { what: &'static str, found: i128, expected: i128 },
     #[error("carbon credits are not conserved: {0:?}")]
     Credits(CreditTotals),
-    #[error("more quota is lent, offered or set aside than there is: {0:?}")]
+    #[error("more quota is lent, offered or reserved than exists: {0:?}")]
     Quota(Box<QuotaRecord>),
-    #[error("state cannot be read")]
+    #[error("cannot read the ledger state")]
     State(#[from] StateError),
 }
 
-/// Entries read at once.
+/// Number of entries read per scan.
 const PAGE: usize = 1_024;
 
-/// The kinds of places money can be in records, in the order of [`Held`].
+/// Names of the fund categories, in the order of [`Amounts`].
 const PLACES: [&str; 5] = ["balances", "stakes", "escrows", "deposits", "dividends"];
 
-/// What a record holds, place by place.
-type Held = [u128; 5];
+/// The funds in a record, per category.
+type Amounts = [u128; 5];
 
-/// Checks the running totals alone.
+/// Checks supply conservation using only the running totals.
 ///
 /// # Errors
-/// What does not hold.
-pub fn check_totals(state: &dyn StateRead) -> Result<(), Breach> {
+/// Returns the violated invariant.
+pub fn check_totals(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     conserved(&query::totals(state)?)
 }
 
-/// Checks the running totals against every record: for tests, simulation, snapshots and exports.
+/// Checks the running totals against a full scan of the records. Intended for tests, simulation, snapshots and exports.
 ///
 /// # Errors
-/// What does not hold.
-pub fn check(state: &dyn StateRead) -> Result<(), Breach> {
+/// Returns the violated invariant.
+pub fn check(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     check_totals(state)?;
-    let mut sums = Held::default();
+    let mut sums = Amounts::default();
     for prefix in HOLDERS {
         visit(state, prefix, |key, value| {
             for (sum, amount) in sums.iter_mut().zip(held(key, value)?) {
@@ -66,7 +66,7 @@ pub fn check(state: &dyn StateRead) -> Result<(), Breach> {
     }
     for ((what, found), expected) in PLACES.into_iter().zip(sums).zip(places(&query::totals(state)?)) {
         if found != expected {
-            return Err(Breach::Sum { what, found, expected });
+            return Err(InvariantViolation::Sum { what, found, expected });
         }
     }
     check_bonds(state)?;
@@ -74,8 +74,8 @@ pub fn check(state: &dyn StateRead) -> Result<(), Breach> {
     check_credits(state)
 }
 
-/// What accounts have bonded by duty, what is on its way out included, is their stake.
-fn check_bonds(state: &dyn StateRead) -> Result<(), Breach> {
+/// Checks that bonded plus unbonding amounts equal the total stake.
+fn check_bonds(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     let mut sum = 0_u128;
     visit(state, BondRecord::PREFIX, |key, value| {
         let record: BondRecord = decode_record(key, value)?;
@@ -84,11 +84,11 @@ fn check_bonds(state: &dyn StateRead) -> Result<(), Breach> {
         Ok(())
     })?;
     let expected = u128::from(query::totals(state)?.stakes.0);
-    if sum == expected { Ok(()) } else { Err(Breach::Sum { what: "bonds", found: sum, expected }) }
+    if sum == expected { Ok(()) } else { Err(InvariantViolation::Sum { what: "bonds", found: sum, expected }) }
 }
 
-/// Nobody lends, offers or sets aside more quota than there is; what somebody lacks another has.
-fn check_quotas(state: &dyn StateRead) -> Result<(), Breach> {
+/// Checks that no account overcommits its quota, and that total quota given equals total quota received.
+fn check_quotas(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     let mut sums = [0_u128; 4];
     let mut bad = None;
     visit(state, QuotaRecord::PREFIX, |key, value| {
@@ -102,19 +102,19 @@ fn check_quotas(state: &dyn StateRead) -> Result<(), Breach> {
         Ok(())
     })?;
     if let Some(record) = bad {
-        return Err(Breach::Quota(Box::new(record)));
+        return Err(InvariantViolation::Quota(Box::new(record)));
     }
     let [lent, borrowed, yielded, drawn] = sums;
     for (what, found, expected) in [("borrowed quotas", borrowed, lent), ("drawn quotas", drawn, yielded)] {
         if found != expected {
-            return Err(Breach::Sum { what, found, expected });
+            return Err(InvariantViolation::Sum { what, found, expected });
         }
     }
     Ok(())
 }
 
-/// Every credit is held by somebody or retired.
-fn check_credits(state: &dyn StateRead) -> Result<(), Breach> {
+/// Checks that every issued credit is held or retired.
+fn check_credits(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     let totals = query::credit_totals(state)?;
     let (mut held, mut retired) = (0_u128, 0_u128);
     visit(state, CreditRecord::PREFIX, |key, value| {
@@ -127,19 +127,22 @@ fn check_credits(state: &dyn StateRead) -> Result<(), Breach> {
         [("held credits", held, totals.held_ug), ("retired credits", retired, totals.retired_ug)]
     {
         if found != u128::from(expected) {
-            return Err(Breach::Sum { what, found, expected: u128::from(expected) });
+            return Err(InvariantViolation::Sum { what, found, expected: u128::from(expected) });
         }
     }
-    if totals.is_conserved() { Ok(()) } else { Err(Breach::Credits(totals)) }
+    if totals.is_conserved() { Ok(()) } else { Err(InvariantViolation::Credits(totals)) }
 }
 
-/// Checks one block's changes against the state they were made on: the records' changes are those of the running totals, and
-/// the totals are conserved. What [`check`] says of the state before then holds of the state after, at the cost of the changes
-/// alone. Reads what the records were; [`crate::execute`] does the same for every block as it goes.
+/// Checks the invariants incrementally for one block. The records must change by the same amounts as the running
+/// totals, and the supply must be conserved.
+///
+/// If [`check`] passed on `before` and this check passes, the new state is valid too. The cost is proportional to the
+/// number of changes. This function rereads the old records. [`crate::execute`] runs the same check on every block
+/// during execution.
 ///
 /// # Errors
-/// What does not hold.
-pub fn check_step(before: &dyn StateRead, changes: &ChangeSet) -> Result<(), Breach> {
+/// Returns the violated invariant.
+pub fn check_step(before: &dyn StateRead, changes: &ChangeSet) -> Result<(), InvariantViolation> {
     let old = query::totals(before)?;
     let new = match changes.get(keyspace::GLOBALS) {
         Some(Some(bytes)) => decode_record::<crate::records::Globals>(keyspace::GLOBALS, bytes)?.totals,
@@ -149,30 +152,29 @@ pub fn check_step(before: &dyn StateRead, changes: &ChangeSet) -> Result<(), Bre
     compare([&old, &new], moved(before, changes)?)
 }
 
-/// As [`check_step`], for a block as it is carried out: accounts, which most of a block's changes are, were summed up while they were
-/// at hand, so that nothing is read or decoded again for them. `[free, bonded]` is how much more they hold; `others` is what else
-/// changed.
+/// Like [`check_step`], for use during execution. `[free, bonded]` is the net change of all balances and stakes, which
+/// the caller has already summed to avoid decoding the accounts again. `others` holds the changes to all other records.
 pub(crate) fn check_block(
     before: &dyn StateRead,
     [opening, closing]: [&Totals; 2],
     [free, bonded]: [i128; 2],
     others: &ChangeSet,
-) -> Result<(), Breach> {
+) -> Result<(), InvariantViolation> {
     conserved(closing)?;
     let [own_free, own_bonded, locked, deposits, dividends] = moved(before, others)?;
     let (free, bonded) = (free.saturating_add(own_free), bonded.saturating_add(own_bonded));
     compare([opening, closing], [free, bonded, locked, deposits, dividends])
 }
 
-/// How much more the changed records hold, place by place.
+/// Returns the net change of funds in the changed records, per category.
 fn moved(before: &dyn StateRead, changes: &ChangeSet) -> Result<[i128; 5], StateError> {
     let mut moved = [0_i128; 5];
     for (key, value) in changes {
         if !HOLDERS.iter().any(|prefix| key.starts_with(prefix)) {
             continue;
         }
-        let was = before.get(key)?.map_or(Ok(Held::default()), |bytes| held(key, &bytes))?;
-        let is = value.as_deref().map_or(Ok(Held::default()), |bytes| held(key, bytes))?;
+        let was = before.get(key)?.map_or(Ok(Amounts::default()), |bytes| held(key, &bytes))?;
+        let is = value.as_deref().map_or(Ok(Amounts::default()), |bytes| held(key, bytes))?;
         for (sum, (was, is)) in moved.iter_mut().zip(was.into_iter().zip(is)) {
             *sum = sum.saturating_add(difference(was, is));
         }
@@ -180,23 +182,23 @@ fn moved(before: &dyn StateRead, changes: &ChangeSet) -> Result<[i128; 5], State
     Ok(moved)
 }
 
-/// Compares what records moved with what the running totals moved.
-fn compare([old, new]: [&Totals; 2], moved: [i128; 5]) -> Result<(), Breach> {
+/// Compares the records' net change with that of the running totals.
+fn compare([old, new]: [&Totals; 2], moved: [i128; 5]) -> Result<(), InvariantViolation> {
     for (((what, found), was), is) in PLACES.into_iter().zip(moved).zip(places(old)).zip(places(new)) {
         let expected = difference(was, is);
         if found != expected {
-            return Err(Breach::Step { what, found, expected });
+            return Err(InvariantViolation::Step { what, found, expected });
         }
     }
     Ok(())
 }
 
-fn conserved(totals: &Totals) -> Result<(), Breach> {
-    if totals.is_conserved() { Ok(()) } else { Err(Breach::Conservation(Box::new(*totals))) }
+fn conserved(totals: &Totals) -> Result<(), InvariantViolation> {
+    if totals.is_conserved() { Ok(()) } else { Err(InvariantViolation::Conservation(Box::new(*totals))) }
 }
 
-/// What the running totals say of each place.
-fn places(totals: &Totals) -> Held {
+/// Returns the running total of each category.
+fn places(totals: &Totals) -> Amounts {
     [totals.balances, totals.stakes, totals.escrows, totals.deposits, totals.dividends].map(|total| u128::from(total.0))
 }
 
@@ -205,7 +207,7 @@ fn difference(was: u128, is: u128) -> i128 {
     signed(is).saturating_sub(signed(was))
 }
 
-/// Prefixes of the records that hold money.
+/// Key prefixes of the records that hold funds.
 const HOLDERS: &[&[u8]] = &[
     &[keyspace::ACCOUNTS],
     &[keyspace::ESCROWS],
@@ -218,8 +220,8 @@ const HOLDERS: &[&[u8]] = &[
     GrantRecord::PREFIX,
 ];
 
-/// What one of these records holds.
-fn held(key: &[u8], value: &[u8]) -> Result<Held, StateError> {
+/// Returns the funds in a record whose key starts with one of the `HOLDERS` prefixes.
+fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     let locked = |amount: u64| [0, 0, u128::from(amount), 0, 0];
     if key.starts_with(&[keyspace::ACCOUNTS]) {
         let account: Account = decode_record(key, value)?;
@@ -250,7 +252,7 @@ fn held(key: &[u8], value: &[u8]) -> Result<Held, StateError> {
         return Ok(locked(decode_record::<GrantRecord>(key, value)?.left.0));
     }
     let escrow: Escrow = decode_record(key, value)?;
-    // Nothing stays locked in a closed escrow: counted twice, so that the sum shows it.
+    // A closed escrow must be empty. Count any remainder twice, so that the sum check fails.
     let times = if escrow.status == EscrowStatus::Open { 1 } else { 2 };
     Ok(locked(escrow.locked.0.saturating_mul(times)))
 }
@@ -289,7 +291,7 @@ mod tests {
         Totals { minted, supply_cap: minted, balances, escrows, ..Totals::default() }
     }
 
-    /// Scheduled payments of so much.
+    /// Returns a schedule record that locks `amount`.
     fn set_aside(amount: u64) -> (Vec<u8>, Option<Vec<u8>>) {
         let record = ScheduleRecord {
             from: AccountId([1; 20]),
@@ -304,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_compared_place_by_place() {
+    fn block_totals_are_checked_per_category() {
         let mut before = MemoryState::new();
         before.apply(ChangeSet::from([set_aside(30)]));
         let (opening, closing) = (totals(100, 30), totals(80, 50));
@@ -313,11 +315,11 @@ mod tests {
         };
         assert_eq!(check(&closing, -20, [set_aside(50)]), Ok(()));
         let lost = check(&closing, -20, [set_aside(49)]);
-        assert_eq!(lost, Err(Breach::Step { what: "escrows", found: 19, expected: 20 }));
+        assert_eq!(lost, Err(InvariantViolation::Step { what: "escrows", found: 19, expected: 20 }));
         let found = check(&closing, -19, [set_aside(50)]);
-        assert_eq!(found, Err(Breach::Step { what: "balances", found: -19, expected: -20 }));
-        // Money that came from nowhere, even where records and totals agree on it.
+        assert_eq!(found, Err(InvariantViolation::Step { what: "balances", found: -19, expected: -20 }));
+        // Unauthorised minting is detected even if records and totals agree.
         let made = Totals { balances: Uftns(81), ..closing };
-        assert_eq!(check(&made, -19, [set_aside(50)]), Err(Breach::Conservation(Box::new(made))));
+        assert_eq!(check(&made, -19, [set_aside(50)]), Err(InvariantViolation::Conservation(Box::new(made))));
     }
 }

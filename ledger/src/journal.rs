@@ -1,4 +1,5 @@
-//! The movements of money as a double-entry journal that hledger reads: an opening entry, then one entry a block that moved any.
+//! Export of token movements as a double-entry hledger journal: an opening entry, then one entry per block that moved
+//! tokens.
 
 use std::fmt::Write as _;
 
@@ -7,16 +8,16 @@ use crate::records::{Account, Globals, Tip, Totals};
 use crate::state::{ChangeSet, StateError, StateRead, decode_record, keyspace};
 use crate::types::{AccountId, Uftns};
 
-/// Entries read at once.
+/// Number of entries read per scan.
 const PAGE: usize = 1_024;
 
-/// One posting: where, how much more there is (less when negative), in uFTNS.
+/// A journal posting: the account name and the signed change in uFTNS.
 type Posting = (String, i128);
 
-/// What there is in a state, against what was minted and burned: the first entry of a journal.
+/// Returns the opening entry of a journal: all holdings in a state, balanced against minted and burned tokens.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn opening(state: &dyn StateRead) -> Result<String, StateError> {
     let mut postings = Vec::new();
     let mut from = Vec::new();
@@ -38,10 +39,10 @@ pub fn opening(state: &dyn StateRead) -> Result<String, StateError> {
     Ok(entry(&query::tip(state)?, "opening", postings))
 }
 
-/// What one block moved; nothing when it moved nothing. `before` is the state its changes were made on.
+/// Returns the journal entry of one block, or `None` if it moved no tokens. `before` is the state before the block.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn block(before: &dyn StateRead, changes: &ChangeSet) -> Result<Option<String>, StateError> {
     let mut postings = Vec::new();
     for (key, value) in changes.iter().filter(|(key, _)| key.starts_with(&[keyspace::ACCOUNTS])) {
@@ -62,7 +63,7 @@ pub fn block(before: &dyn StateRead, changes: &ChangeSet) -> Result<Option<Strin
 }
 
 fn post_account(postings: &mut Vec<Posting>, key: &[u8], old: &Account, new: &Account) -> Result<(), StateError> {
-    let corrupt = || StateError::Corrupt { key: hex::encode(key), reason: "it names no account".into() };
+    let corrupt = || StateError::Corrupt { key: hex::encode(key), reason: "the key contains no valid account".into() };
     let (_, id) = key.split_first().ok_or_else(corrupt)?;
     let id = AccountId(id.try_into().map_err(|_| corrupt())?);
     post(postings, || format!("assets:free:{id}"), old.balance, new.balance);
@@ -79,7 +80,7 @@ fn post_totals(postings: &mut Vec<Posting>, old: &Totals, new: &Totals) {
         ("assets:pools:access", old.access_fund, new.access_fund),
         ("assets:pools:treasury", old.treasury, new.treasury),
         ("expenses:burned", old.burned, new.burned),
-        // Where money comes from has less the more there is.
+        // Minted tokens are an equity account in double-entry bookkeeping, so the sign is reversed.
         ("equity:minted", new.minted, old.minted),
     ] {
         post(postings, || name.into(), old, new);
@@ -97,7 +98,7 @@ fn entry(tip: &Tip, what: &str, postings: Vec<Posting>) -> String {
     for (name, amount) in postings {
         let sign = if amount < 0 { "-" } else { "" };
         let amount = Uftns(u64::try_from(amount.unsigned_abs()).unwrap_or(u64::MAX));
-        // Writing to memory does not fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "    {name}  {sign}{amount}");
     }
     text.push('\n');

@@ -1,5 +1,7 @@
-//! Batches of signatures, verified under keys whose points on the curve are remembered: to find the point of a key is a square root, half
-//! of those a batch needs, and the same accounts sign again and again.
+//! Batch signature verification with a cache of decompressed public keys.
+//!
+//! Decompressing a curve point needs an expensive square root. Half of the points in a batch are public keys, and the
+//! same accounts sign repeatedly, so caching the keys saves up to half of that work.
 
 use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
 use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
@@ -11,14 +13,15 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::keys::{PublicKey, Signature};
 
-/// Keys remembered, at most: some 250 bytes each.
-const REMEMBERED_MAX: usize = 4_096;
+/// Maximum number of cached keys, at about 250 bytes each.
+const MAX_CACHED_KEYS: usize = 4_096;
 
-/// Points of keys that were asked for lately. What it remembers changes how long a verdict takes, never the verdict.
+/// A cache of the curve points of recently used keys. It affects only the speed of verification, never the result.
 #[derive(Debug, Default)]
-pub struct KeyPoints(Mutex<Generations>);
+pub struct KeyPointCache(Mutex<Generations>);
 
-/// A key that is asked for moves to the younger; when that has half of what may be remembered, the older goes.
+/// An approximate LRU cache made of two maps. A key moves to `young` when it is used. When `young` reaches half the
+/// capacity, `old` is discarded and `young` takes its place.
 #[derive(Debug, Default)]
 struct Generations {
     young: BTreeMap<PublicKey, EdwardsPoint>,
@@ -35,26 +38,27 @@ impl Generations {
 
     fn keep(&mut self, key: PublicKey, point: EdwardsPoint) {
         self.young.insert(key, point);
-        if self.young.len() >= REMEMBERED_MAX >> 1 {
+        if self.young.len() >= MAX_CACHED_KEYS >> 1 {
             self.old = std::mem::take(&mut self.young);
         }
     }
 }
 
-/// The signatures of one key in a batch.
-struct OfKey {
+/// One public key's term in the batch verification equation. It combines all signatures by that key.
+struct KeyTerm {
     point: EdwardsPoint,
-    /// Sum of factor x challenge.
+    /// Sum over the key's signatures of the random factor z times the challenge hash k.
     coefficient: Scalar,
 }
 
-impl KeyPoints {
-    /// Whether *all* signatures hold; agrees with [`crate::keys::verify`] on each.
+impl KeyPointCache {
+    /// Returns whether *all* signatures are valid. Agrees with [`crate::keys::verify`] on each one.
     ///
-    /// The equation is that of ZIP-215 for batches, with z a factor of 128 bits for each signature (R, s) under A, and k its challenge:
-    /// 8 x (sum of z R + sum of z k A - (sum of z s) B) = 0. The factors are drawn from a hash of the whole batch, so no outside
-    /// randomness is needed and nobody can choose a signature after the factors are known.
-    #[allow(clippy::arithmetic_side_effects, reason = "in a finite field nothing overflows")]
+    /// Uses the ZIP-215 batch equation 8 x (sum of z R + sum of z k A - (sum of z s) B) = 0. Here (R, s) is a
+    /// signature, A its public key, k its challenge hash, z a 128-bit random factor, and B the base point. The factors
+    /// are derived from a hash of the whole batch. This needs no external randomness, and an attacker cannot choose a
+    /// signature after learning the factors.
+    #[allow(clippy::arithmetic_side_effects, reason = "finite-field arithmetic cannot overflow")]
     #[must_use]
     pub fn verify_batch(&self, items: &[(PublicKey, &[u8], Signature)]) -> bool {
         let Some(mut keys) = self.points(items) else { return false };
@@ -82,15 +86,15 @@ impl KeyPoints {
         EdwardsPoint::vartime_multiscalar_mul(&scalars, &points).mul_by_cofactor().is_identity()
     }
 
-    /// The points of all keys; nothing when one of them is no point.
-    fn points(&self, items: &[(PublicKey, &[u8], Signature)]) -> Option<BTreeMap<PublicKey, OfKey>> {
+    /// Returns the curve point of each key, or `None` if any key is not a valid point.
+    fn points(&self, items: &[(PublicKey, &[u8], Signature)]) -> Option<BTreeMap<PublicKey, KeyTerm>> {
         let mut keys = BTreeMap::new();
         let mut unknown = Vec::new();
         {
             let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             for (key, ..) in items {
                 match known.get(key) {
-                    Some(point) => drop(keys.insert(*key, OfKey { point, coefficient: Scalar::ZERO })),
+                    Some(point) => drop(keys.insert(*key, KeyTerm { point, coefficient: Scalar::ZERO })),
                     None => unknown.push(*key),
                 }
             }
@@ -104,7 +108,7 @@ impl KeyPoints {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, point) in found {
             known.keep(key, point);
-            keys.insert(key, OfKey { point, coefficient: Scalar::ZERO });
+            keys.insert(key, KeyTerm { point, coefficient: Scalar::ZERO });
         }
         Some(keys)
     }
@@ -118,7 +122,7 @@ fn halves(Signature(bytes): &Signature) -> ([u8; 32], [u8; 32]) {
     (r, s)
 }
 
-/// Bytes that follow from the batch itself.
+/// Returns a pseudo-random byte stream derived from the batch.
 fn factors(items: &[(PublicKey, &[u8], Signature)]) -> blake3::OutputReader {
     let mut batch = Vec::with_capacity(items.len().saturating_mul(136));
     for (key, message, signature) in items {
@@ -150,7 +154,8 @@ mod tests {
         SecretKey::from_seed(seed)
     }
 
-    /// Points of small order, and y of 1 written as p + 1: valid keys and R under ZIP-215 alone.
+    /// Returns unusual point encodings: three small-order points, and a non-canonical encoding of y = 1. Only ZIP-215
+    /// accepts these as public keys and as the R half of a signature.
     fn odd_points() -> [[u8; 32]; 4] {
         let (mut one, mut minus_one, mut beyond) = ([0; 32], [0xff; 32], [0xff; 32]);
         one[0] = 1;
@@ -162,15 +167,15 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
-        /// One memory over many batches, some with something wrong, says what each signature alone and what zebra's batches say.
+        /// Reuses one cache across several batches, some of which contain invalid signatures.
         #[test]
-        fn it_agrees_with_single_verification_and_with_zebra(
+        fn agrees_with_single_verification_and_zebra(
             batches in proptest::collection::vec(
                 proptest::collection::vec((0_u64..6, any::<[u8; 4]>(), 0_u8..24, 0_usize..4, 0_usize..96), 0..8),
                 1..6,
             ),
         ) {
-            let remembered = KeyPoints::default();
+            let remembered = KeyPointCache::default();
             for batch in batches {
                 let items: Vec<_> = batch.iter().map(|(n, message, what, odd, at)| {
                     let (mut public, mut signature) = (key(*n).public(), key(*n).sign(message));
@@ -198,7 +203,7 @@ mod tests {
         }
     }
 
-    /// Numbers for zebra, which need not be secret here.
+    /// A deterministic RNG for zebra's batch verifier. The test needs no secret randomness.
     struct Numbers(u64);
 
     impl ed25519_dalek::rand_core::TryRng for Numbers {
@@ -222,11 +227,11 @@ mod tests {
     impl ed25519_dalek::rand_core::TryCryptoRng for Numbers {}
 
     #[test]
-    fn what_is_remembered_is_bounded_and_what_is_used_stays() {
-        let remembered = KeyPoints::default();
+    fn cache_is_bounded_and_keeps_recent_keys() {
+        let remembered = KeyPointCache::default();
         let often = (key(0).public(), b"x".as_slice(), key(0).sign(b"x"));
         let point = CompressedEdwardsY(key(0).public().0).decompress().unwrap();
-        for n in 1..=2 * REMEMBERED_MAX as u64 {
+        for n in 1..=2 * MAX_CACHED_KEYS as u64 {
             let mut other = [2; 32];
             other[..8].copy_from_slice(&n.to_le_bytes());
             let mut held = remembered.0.lock().unwrap();
@@ -237,7 +242,7 @@ mod tests {
             }
         }
         let mut held = remembered.0.lock().unwrap();
-        assert!(held.young.len() + held.old.len() <= REMEMBERED_MAX);
+        assert!(held.young.len() + held.old.len() <= MAX_CACHED_KEYS);
         assert_eq!(held.get(&often.0), Some(point));
     }
 }

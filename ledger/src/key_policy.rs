@@ -1,4 +1,4 @@
-//! Who may sign for an account.
+//! Key policies: the threshold multisig rule of an account.
 
 use borsh::{BorshDeserialize, BorshSerialize, io};
 use schemars::JsonSchema;
@@ -9,31 +9,32 @@ use crate::codec::encode;
 use crate::keys::PublicKey;
 use crate::types::{AccountId, Hash};
 
-/// Keys in one policy, at most.
+/// Maximum number of keys in a policy.
 pub const MAX_KEYS: usize = 16;
 
-/// The keys of a policy. Mostly there is one, which is kept in place: blocks read and write thousands of them.
+/// The keys of a policy. A single key, the common case, is stored without a heap allocation, because a block reads and
+/// writes thousands of policies.
 pub type Keys = SmallVec<[PublicKey; 1]>;
 
-/// `threshold` of these keys sign together.
+/// A threshold multisig policy: at least `threshold` of the keys must sign.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct KeyPolicy {
-    /// How many must sign, at least 1.
+    /// Number of signatures required. At least 1.
     pub threshold: u8,
-    /// Strictly ascending, at most [`MAX_KEYS`].
+    /// The keys in strictly ascending order. At most [`MAX_KEYS`].
     #[borsh(serialize_with = "write_keys", deserialize_with = "read_keys")]
     #[schemars(with = "Vec<PublicKey>")]
     pub keys: Keys,
 }
 
 impl KeyPolicy {
-    /// One key alone.
+    /// Creates a single-key policy.
     #[must_use]
     pub fn single(key: PublicKey) -> Self {
         Self { threshold: 1, keys: smallvec![key] }
     }
 
-    /// `threshold` of `keys`, which are put in order.
+    /// Creates a `threshold`-of-`keys` policy. Sorts and deduplicates the keys.
     #[must_use]
     pub fn new(threshold: u8, mut keys: Vec<PublicKey>) -> Self {
         keys.sort();
@@ -41,7 +42,7 @@ impl KeyPolicy {
         Self { threshold, keys: keys.into() }
     }
 
-    /// Whether it can be satisfied and is in its one canonical form.
+    /// Returns whether the policy is satisfiable and in canonical form.
     #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let ascending = self.keys.iter().zip(self.keys.iter().skip(1)).all(|(a, b)| a < b);
@@ -49,25 +50,25 @@ impl KeyPolicy {
         ascending && threshold >= 1 && threshold <= self.keys.len() && self.keys.len() <= MAX_KEYS
     }
 
-    /// The account whose first policy this is.
+    /// Derives an account id from the account's initial key policy.
     #[must_use]
     pub fn account(&self) -> AccountId {
         AccountId::from_hash(&Hash::derive("mesh30k account v1", &[&encode(self)]))
     }
 
-    /// Whether this key belongs to it.
+    /// Returns whether the policy includes this key.
     #[must_use]
     pub fn contains(&self, key: &PublicKey) -> bool {
         self.keys.binary_search(key).is_ok()
     }
 }
 
-/// As a `Vec` is written.
+/// Encodes the keys like a `Vec`.
 fn write_keys<W: io::Write>(keys: &Keys, writer: &mut W) -> io::Result<()> {
     BorshSerialize::serialize(keys.as_slice(), writer)
 }
 
-/// As a `Vec` is read; takes no more memory than there are bytes, whatever they say.
+/// Decodes the keys like a `Vec`, without preallocating from the untrusted length prefix.
 fn read_keys<R: io::Read>(reader: &mut R) -> io::Result<Keys> {
     let mut keys = Keys::new();
     for _ in 0..u32::deserialize_reader(reader)? {

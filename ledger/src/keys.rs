@@ -1,18 +1,21 @@
-//! Ed25519 keys. dalek holds and signs; validity is decided by ed25519-zebra (ZIP-215), and in batches by [`KeyPoints`] alike.
+//! Ed25519 keys and signatures.
+//!
+//! Signing uses ed25519-dalek. Verification follows ZIP-215, using ed25519-zebra for single signatures and
+//! [`KeyPointCache`] for batches.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use ed25519_dalek::Signer;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::key_points::KeyPoints;
+use crate::key_points::KeyPointCache;
 use crate::types::{HexError, parse_hex, serde_as_text};
 
-/// A verification key; hexadecimal in text.
+/// An Ed25519 public key. Its text form is hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub struct PublicKey(pub [u8; 32]);
 
-/// A signature; hexadecimal in text.
+/// An Ed25519 signature. Its text form is hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub struct Signature(pub [u8; 64]);
 
@@ -21,25 +24,25 @@ pub struct Signature(pub [u8; 64]);
 pub struct SecretKey(ed25519_dalek::SigningKey);
 
 impl SecretKey {
-    /// The key of a seed. The caller wipes its copy of the seed.
+    /// Derives a key from a seed. The caller must zeroise its own copy of the seed.
     #[must_use]
     pub fn from_seed(seed: [u8; 32]) -> Self {
         Self(ed25519_dalek::SigningKey::from_bytes(&seed))
     }
 
-    /// The seed, for storing it encrypted.
+    /// Returns the seed, for encrypted storage.
     #[must_use]
     pub fn to_seed(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
-    /// Its public half.
+    /// Returns the public key.
     #[must_use]
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
 
-    /// Signs bytes; callers sign a [`crate::signing::signing_hash`], never bare content.
+    /// Signs a message. Always pass a [`crate::signing::signing_hash`], never raw content.
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> Signature {
         Signature(self.0.sign(message).to_bytes())
@@ -76,7 +79,7 @@ macro_rules! hex_text {
 }
 
 impl PublicKey {
-    /// Whether a signature could hold under it.
+    /// Returns whether this is a valid Ed25519 public key.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         ed25519_zebra::VerificationKey::try_from(self.0).is_ok()
@@ -86,15 +89,16 @@ impl PublicKey {
 hex_text!(PublicKey, 64);
 hex_text!(Signature, 128);
 
-/// Whether the signature holds under ZIP-215 rules.
+/// Returns whether the signature is valid under the ZIP-215 rules.
 #[must_use]
 pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
     ed25519_zebra::VerificationKey::try_from(key.0)
         .is_ok_and(|key| key.verify(&ed25519_zebra::Signature::from(signature.0), message).is_ok())
 }
 
-/// Whether *all* signatures hold; agrees with [`verify`] on each. Who verifies many batches keeps its own [`KeyPoints`].
+/// Returns whether *all* signatures are valid. Agrees with [`verify`] on each one. To verify many batches, reuse a
+/// [`KeyPointCache`] instead.
 #[must_use]
 pub fn verify_batch(items: &[(PublicKey, &[u8], Signature)]) -> bool {
-    KeyPoints::default().verify_batch(items)
+    KeyPointCache::default().verify_batch(items)
 }

@@ -1,4 +1,4 @@
-//! A Merkle tree over a list (RFC 9162 shape): for the transactions and outcomes of a block.
+//! Merkle tree over a list, shaped as in RFC 9162. Used for a block's transactions and outcomes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Hash;
 
-/// The way from one leaf of a list to its root.
+/// An inclusion proof for one leaf of a list.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ListProof {
-    /// The leaf's position.
+    /// Index of the leaf.
     pub index: u64,
-    /// How many leaves the list has.
+    /// Number of leaves in the list.
     pub size: u64,
     /// Sibling hashes from the leaf upwards.
     pub siblings: Vec<Hash>,
@@ -29,7 +29,7 @@ fn node_hash(left: &Hash, right: &Hash) -> Hash {
     Hash(*blake3::keyed_hash(b"mesh30k list tree: node hash v1.", &bytes).as_bytes())
 }
 
-/// The root over the leaves in order. The number of leaves is bound by it; no leaves give [`Hash::ZERO`].
+/// Returns the root of the list. The root also commits to the number of leaves. An empty list gives [`Hash::ZERO`].
 #[must_use]
 pub fn root(leaves: &[Hash]) -> Hash {
     let mut level: Vec<Hash> = leaves.iter().map(leaf_hash).collect();
@@ -39,7 +39,7 @@ pub fn root(leaves: &[Hash]) -> Hash {
     finish(leaves.len() as u64, level.first().copied().unwrap_or(Hash::ZERO))
 }
 
-/// The proof of the leaf at `index`, if there is one.
+/// Returns the inclusion proof for the leaf at `index`, or `None` if it is out of range.
 #[must_use]
 pub fn prove(leaves: &[Hash], index: usize) -> Option<ListProof> {
     leaves.get(index)?;
@@ -57,7 +57,7 @@ pub fn prove(leaves: &[Hash], index: usize) -> Option<ListProof> {
 }
 
 impl ListProof {
-    /// The root this proof leads to from a leaf; nothing when its shape is impossible.
+    /// Computes the root from a leaf and this proof. Returns `None` if the proof is malformed.
     #[must_use]
     pub fn root_from(&self, leaf: &Hash) -> Option<Hash> {
         if self.index >= self.size {
@@ -67,7 +67,7 @@ impl ListProof {
         let mut siblings = self.siblings.iter();
         let mut hash = leaf_hash(leaf);
         while last > 0 {
-            // The last node of an odd level has no sibling and rises unchanged.
+            // The last node of an odd-length level has no sibling and is promoted unchanged.
             if at & 1 == 1 {
                 hash = node_hash(siblings.next()?, &hash);
             } else if at < last {

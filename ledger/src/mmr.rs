@@ -1,4 +1,4 @@
-//! A mountain range over the blocks: any block of the past is proven by about twenty hashes.
+//! Merkle mountain range (MMR) over all blocks. An inclusion proof for any past block has about twenty hashes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,21 +7,23 @@ use crate::codec::encode;
 use crate::state::{ChangeSet, StateError, StateRead, keyspace, read, read_or_corrupt};
 use crate::types::{BlockId, Hash, Height};
 
-/// The mountains' peaks, highest first.
+/// The peaks of the MMR, highest first. An MMR is a list of perfect binary trees (mountains), and a peak is the root of
+/// one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Peaks {
-    /// Blocks so far; block `h` is leaf `h - 1`. Its set bits are the heights of the mountains.
+    /// Number of blocks. The block at height `h` is leaf `h - 1`. Each set bit `i` in this number corresponds to one
+    /// mountain of height `i`.
     pub count: u64,
-    /// One hash a mountain.
+    /// The root hash of each mountain.
     pub hashes: Vec<Hash>,
 }
 
-/// The way from a block to the range's root.
+/// An inclusion proof for a block in the MMR.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct BlockProof {
-    /// All peaks.
+    /// All peaks of the MMR.
     pub peaks: Peaks,
-    /// Hashes beside the way up the block's mountain, from the bottom.
+    /// Sibling hashes from the block's leaf up to its peak.
     pub siblings: Vec<Hash>,
 }
 
@@ -34,13 +36,13 @@ pub(crate) fn parent(left: &Hash, right: &Hash) -> Hash {
 }
 
 impl Peaks {
-    /// Binds the number of blocks and every peak.
+    /// Returns the MMR root, which commits to the block count and all peaks.
     #[must_use]
     pub fn root(&self) -> Hash {
         Hash::derive("mesh30k range root v1", &[&encode(self)])
     }
 
-    /// The mountain a leaf lies on: its position among the peaks, its level, and its first leaf.
+    /// Locates the mountain that contains a leaf. Returns its peak index, its height and its first leaf.
     fn mountain(&self, index: u64) -> Option<(usize, u32, u64)> {
         let (mut first, mut position) = (0_u64, 0_usize);
         for level in (0..u64::BITS).rev() {
@@ -59,10 +61,10 @@ impl Peaks {
     }
 }
 
-/// Adds to `changes` what the range becomes with one more block; gives its root.
+/// Appends a block to the MMR, writing the new nodes to `changes`. Returns the new root.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn append(state: &dyn StateRead, changes: &mut ChangeSet, block: &BlockId) -> Result<Hash, StateError> {
     let mut peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
     let (mut hash, mut index, mut level) = (leaf(block), peaks.count, 0_u8);
@@ -83,19 +85,19 @@ pub fn append(state: &dyn StateRead, changes: &mut ChangeSet, block: &BlockId) -
     Ok(peaks.root())
 }
 
-/// The root of the range as it is.
+/// Returns the current MMR root.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn root(state: &dyn StateRead) -> Result<Hash, StateError> {
     let peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
     Ok(peaks.root())
 }
 
-/// The proof of the block at a height, if it is there.
+/// Returns the inclusion proof for the block at `height`, or `None` if there is no such block.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn prove(state: &dyn StateRead, height: Height) -> Result<Option<BlockProof>, StateError> {
     let peaks: Peaks = read(state, keyspace::BLOCK_PEAKS)?.unwrap_or_default();
     let Some(mut index) = keyspace::block_leaf_index(height) else { return Ok(None) };
@@ -109,7 +111,7 @@ pub fn prove(state: &dyn StateRead, height: Height) -> Result<Option<BlockProof>
 }
 
 impl BlockProof {
-    /// Whether under this root the block at this height has this name.
+    /// Returns whether the proof shows that `block` is at `height` under `root`.
     #[must_use]
     pub fn verify(&self, root: &Hash, height: Height, block: &BlockId) -> bool {
         let Some(mut index) = keyspace::block_leaf_index(height) else { return false };

@@ -1,5 +1,5 @@
-//! Operations: what a transaction may ask for, and what comes of it. A new one is a file in its feature's folder and a line at the end of
-//! the table.
+//! The table of all operations and their effects. To add an operation, create a file in its feature's folder and append
+//! a line to the table.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,31 +9,32 @@ use crate::features::accounts::rotate_key::KeysRotated;
 use crate::features::purpose::operations::PurposeJudged;
 use crate::features::*;
 use crate::types::AccountId;
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 macro_rules! operations {
     ($(
         $feature:ident::$file:ident::$operation:ident($op:pat), $name:literal, $weight:expr
         $(=> $($effect:ident $({ $made:ident })?),+)?;
     )*) => {
-        $(#[allow(unused_imports, unreachable_pub, reason = "a file may have several")]
+        $(#[allow(unused_imports, unreachable_pub, reason = "a file may define several operations, so it may be imported more than once")]
         pub use $feature::$file::*;)*
 
-        /// What a transaction asks for; each kind is documented where it is defined.
+        /// The action that a transaction requests. See each variant's type for details.
         #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
         #[serde(rename_all = "snake_case")]
-        #[allow(missing_docs, reason = "each type says what it is")]
+        #[allow(missing_docs, reason = "each variant's type is documented")]
         pub enum Operation {
             $($operation($operation),)*
         }
 
-        /// What a transaction did, as a sentence too; each kind is documented where it is defined.
+        /// The result of a successful operation. `Display` gives a one-line summary. See each variant's type for
+        /// details.
         #[derive(
             Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
             JsonSchema,
         )]
         #[serde(rename_all = "snake_case")]
-        #[allow(missing_docs, reason = "each type says what it is")]
+        #[allow(missing_docs, reason = "each variant's type is documented")]
         pub enum Effect {
             $($($(
                 #[error(transparent)]
@@ -42,26 +43,27 @@ macro_rules! operations {
         }
 
         impl Operation {
-            /// Its name as operators read it.
+            /// Returns the operation's human-readable name.
             #[must_use]
             pub const fn name(&self) -> &'static str {
                 match self { $(Self::$operation(_) => $name,)* }
             }
 
-            /// Work it causes beyond the envelope's, in units the base fee is multiplied by.
+            /// Returns the operation's weight, a measure of its execution cost. Excludes the fixed weight that every
+            /// transaction has. A fee is the weight times the base fee.
             #[must_use]
             pub fn weight(&self) -> u64 {
                 match self { $(Self::$operation($op) => $weight,)* }
             }
 
-            /// Carries it out; the caller forgets what it did when it stops.
-            pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Effect, Stop> {
+            /// Executes the operation. On error, the caller rolls back its writes.
+            pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Effect, ExecError> {
                 match self { $(Self::$operation(op) => Ok(op.apply(working, call)?.into()),)* }
             }
         }
 
         impl Effect {
-            /// Names of what it made, for whoever refers to it next.
+            /// Returns the ids of any objects created by the operation, for use in later transactions.
             #[must_use]
             pub fn created(&self) -> Vec<String> {
                 match self { $($($(Self::$effect(_effect) => vec![$(_effect.$made.to_string())?],)+)?)* }
@@ -70,8 +72,10 @@ macro_rules! operations {
     };
 }
 
-// Where it is defined, name, weight => what it was the first to have as its effect, with the field that names what was made. The place of both
-// is their encoding: they are only ever appended.
+// Each line has the form `path, name, weight => effects`. It lists the effect types that were added with the operation.
+// A field in braces holds the id of the object that the operation creates.
+//
+// The order determines the encoding of operations and effects, so only ever append.
 operations! {
     payments::transfer::Transfer(_), "transfer", 5 => Transferred;
     payments::transfer::BatchTransfer(batch), "batch transfer", (batch.transfers.len() as u64).saturating_mul(3);
@@ -107,13 +111,13 @@ operations! {
     content::operations::BuyUse(_), "buy use", 150 => UseBought;
     content::operations::RateContent(_), "rate content", 10 => ContentRated;
     accounts::rotate_key::RotateKey(_), "rotate key", 20 => AccountKeysRotated, HostKeyRotated;
-    // The last effect is one of `RotateKey`, which had it later.
-    topology::anchor::Anchor(anchor), "anchor", (anchor.away.len() as u64).saturating_mul(3).saturating_add(20) => Anchored, AgentKeyRotated;
+    // `AgentKeyRotated` belongs to `RotateKey`. It is listed here because it was added later.
+    topology::anchor::AttestSector(anchor), "attest sector", (anchor.away.len() as u64).saturating_mul(3).saturating_add(20) => SectorAttested, AgentKeyRotated;
     quota::trade::OfferQuota(_), "offer quota", 10 => QuotaOffered { offer };
     quota::trade::TakeQuota(_), "take quota", 20 => QuotaTaken;
     quota::trade::WithdrawQuota(_), "withdraw quota", 10 => QuotaWithdrawn;
     quota::reserve::ReserveQuota(_), "reserve quota", 10 => QuotaReserved;
-    // The last effect is one of `ReclassifyPurpose`, which had it later.
+    // `PurposeFalse` belongs to `ReclassifyPurpose`. It is listed here because it was added later.
     quota::draw::DrawQuota(_), "draw quota", 150 => QuotaDrawn, PurposeFalse;
     market::listing::CreateListing(_), "create listing", 20 => Listed { listing };
     market::listing::ChangeListing(_), "change listing", 20;
@@ -133,7 +137,7 @@ operations! {
 }
 
 impl Operation {
-    /// The accounts that a payment pays, in order.
+    /// Returns the recipients of a transfer or batch transfer, in order.
     pub fn receivers(&self) -> impl Iterator<Item = AccountId> {
         let (one, many) = match self {
             Self::Transfer(transfer) => (Some(transfer.to), [].as_slice()),
@@ -143,19 +147,20 @@ impl Operation {
         one.into_iter().chain(many.iter().map(|item| item.to))
     }
 
-    /// Whether it passes while everything is frozen: governance and operators only.
+    /// Returns whether the operation is allowed during a global freeze. Only governance operations, version signals,
+    /// freezes and thaws are allowed.
     #[must_use]
     pub const fn passes_global_freeze(&self) -> bool {
         matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
     }
 
-    /// Whether somebody else may pay for it: a newcomer owns nothing.
+    /// Returns whether a sponsor may pay this operation's fee. Sponsorship is for new nodes without funds.
     #[must_use]
     pub const fn is_sponsorable(&self) -> bool {
         matches!(self, Self::RegisterHost(_) | Self::ChangeAddresses(_))
     }
 
-    /// Whether operators sign it too.
+    /// Returns whether the operation also needs operator signatures.
     #[must_use]
     pub const fn needs_operators(&self) -> bool {
         matches!(self, Self::Freeze(_) | Self::Thaw(_))

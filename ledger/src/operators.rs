@@ -1,4 +1,4 @@
-//! Operators: the keys that freeze and thaw.
+//! The operator keys, which authorise freezes and thaws.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -10,17 +10,17 @@ use crate::keys::{PublicKey, verify};
 use crate::signing::KeyedSignature;
 use crate::types::Hash;
 
-/// `threshold` of these keys order freezes and thaws together.
+/// The operator multisig: `threshold` of these keys must sign a freeze or thaw.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Operators {
-    /// How many must sign, at least 1.
+    /// Number of signatures required. At least 1.
     pub threshold: u8,
-    /// At most 16.
+    /// The operator keys. At most 16.
     pub keys: Vec<PublicKey>,
 }
 
 impl Operators {
-    /// Whether it can be satisfied.
+    /// Returns whether there are at most 16 distinct keys and the threshold can be met.
     #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let distinct: BTreeSet<_> = self.keys.iter().collect();
@@ -28,7 +28,7 @@ impl Operators {
         distinct.len() == self.keys.len() && threshold >= 1 && threshold <= distinct.len() && distinct.len() <= 16
     }
 
-    /// Distinct operators whose signature over this hash holds.
+    /// Counts the distinct operators with a valid signature over `message`.
     #[must_use]
     pub fn count_valid(&self, message: &Hash, signatures: &[KeyedSignature]) -> usize {
         let valid: BTreeSet<_> = signatures

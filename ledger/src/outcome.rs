@@ -1,4 +1,4 @@
-//! What became of each transaction, and of what fell due.
+//! Outcomes of a block's transactions and scheduled actions.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -12,26 +12,26 @@ use crate::operation::Effect;
 use crate::rejection::Rejection;
 use crate::types::{Hash, TxId, Uftns};
 
-/// What became of a transaction in a block.
+/// The result of a transaction in a block.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// Carried out.
+    /// The operation succeeded.
     Executed {
-        /// What was paid for it.
+        /// The fee paid.
         fee: Uftns,
-        /// What it did.
+        /// The operation's effect.
         effect: Effect,
     },
-    /// Not carried out.
+    /// The transaction was rejected.
     Rejected {
-        /// What was paid all the same.
+        /// The fee paid despite the rejection.
         fee: Uftns,
         rejection: Rejection,
     },
 }
 
-/// One line: what it did, or why it did nothing.
+/// Formats the effect or the rejection as one line.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -42,13 +42,13 @@ impl fmt::Display for Outcome {
 }
 
 impl Outcome {
-    /// Whether it was carried out.
+    /// Returns whether the operation succeeded.
     #[must_use]
     pub const fn is_executed(&self) -> bool {
         matches!(self, Self::Executed { .. })
     }
 
-    /// What was paid.
+    /// Returns the fee paid.
     #[must_use]
     pub const fn fee(&self) -> Uftns {
         match self {
@@ -56,7 +56,7 @@ impl Outcome {
         }
     }
 
-    /// Why not, if not.
+    /// Returns the rejection, if there was one.
     #[must_use]
     pub const fn rejection(&self) -> Option<&Rejection> {
         match self {
@@ -65,14 +65,14 @@ impl Outcome {
         }
     }
 
-    /// The leaf that stands for it in the outcomes root.
+    /// Returns this outcome's leaf hash in the outcomes tree.
     #[must_use]
     pub fn leaf(&self, tx: &TxId) -> Hash {
         Hash::derive("mesh30k outcome leaf v1", &[&tx.0, &encode(self)])
     }
 }
 
-/// The leaves under an outcomes root: outcomes in order, then what fell due.
+/// Returns the leaves of the outcomes tree: the transaction outcomes in order, then the automatic events.
 pub(crate) fn outcome_leaves(outcomes: &[Outcome], transactions: &[TxId], due: &[DueEvent]) -> Vec<Hash> {
     outcomes
         .iter()
@@ -82,7 +82,7 @@ pub(crate) fn outcome_leaves(outcomes: &[Outcome], transactions: &[TxId], due: &
         .collect()
 }
 
-/// What a commitment names as its outcomes root: over the outcomes of these transactions, in order, and what fell due.
+/// Computes a commitment's outcomes root from the transaction outcomes and the automatic events.
 #[must_use]
 pub fn outcomes_root(outcomes: &[Outcome], transactions: &[TxId], due: &[DueEvent]) -> Hash {
     merkle::root(&outcome_leaves(outcomes, transactions, due))

@@ -1,4 +1,4 @@
-//! Parameters: typed, bounded, changed only by vote.
+//! Ledger parameters: bounded integer settings that only a governance vote can change.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,28 +9,34 @@ use std::str::FromStr;
 use crate::types::serde_as_text;
 
 macro_rules! parameters {
-    ($($(#[$doc:meta])* $variant:ident, $name:literal, $default:literal, $min:literal ..= $max:literal;)*) => {
-        /// One parameter. Variants are only ever appended.
+    ($($(#[doc = $doc:literal])+ $variant:ident, $name:literal, $default:literal, $min:literal ..= $max:literal;)*) => {
+        /// A ledger parameter. New variants must be appended to keep the encoding stable.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
-        pub enum Parameter { $($(#[$doc])* $variant,)* }
+        pub enum Parameter { $($(#[doc = $doc])+ $variant,)* }
 
         impl Parameter {
-            /// All of them in order.
+            /// All parameters, in declaration order.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Its name, unit last.
+            /// Returns the parameter's name, which ends with its unit.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// Its value until a vote or the genesis says otherwise.
+            /// Returns what the parameter controls, with its unit.
+            #[must_use]
+            pub const fn description(self) -> &'static str {
+                match self { $(Self::$variant => concat!($($doc),+).trim_ascii_start(),)* }
+            }
+
+            /// Returns the value used unless the genesis or a vote sets another.
             #[must_use]
             pub const fn default_value(self) -> u64 {
                 match self { $(Self::$variant => $default,)* }
             }
 
-            /// The least and the most it may ever be.
+            /// Returns the minimum and maximum allowed values, inclusive.
             #[must_use]
             pub const fn bounds(self) -> (u64, u64) {
                 match self { $(Self::$variant => ($min, $max),)* }
@@ -40,147 +46,158 @@ macro_rules! parameters {
 }
 
 parameters! {
-    /// Least price of one unit of transaction weight, in uFTNS; full blocks raise it.
+    /// Minimum fee per unit of transaction weight, in uFTNS. The actual fee rises when blocks exceed
+    /// `target_block_weight`.
     BaseFee, "base_fee_uftns", 1, 0..=1_000_000;
-    /// Price of one unit of work (a million fuel) to begin with, in uFTNS; use moves it within an eighth and eight times this.
+    /// Reference price of one unit of work (one million fuel), in uFTNS. Demand moves each capability's price between
+    /// 1/8 and 8 times this value.
     TaskUnitPrice, "task_unit_price_uftns", 1_000, 0..=1_000_000_000;
-    /// Price of a gram of CO2e, in uFTNS.
+    /// Price of one gram of CO2e, in uFTNS.
     CarbonPrice, "carbon_price_uftns_per_g", 100_000, 0..=1_000_000_000_000;
-    /// Agents of one sector.
+    /// Number of agents at which a sector is full and new nodes are placed in another one.
     SectorCapacity, "sector_capacity", 300, 10..=10_000;
-    /// Agents of one cluster.
+    /// Number of agents at which a cluster is full.
     ClusterSize, "cluster_size", 30, 2..=1_000;
-    /// How long a vote stays open, in ms of block time.
+    /// Voting period of a proposal, in ms of block time.
     VotingMs, "voting_ms", 5_000, 1_000..=2_592_000_000;
-    /// How long a passed proposal waits, in ms of block time.
+    /// Delay between a proposal passing and its execution, in ms of block time.
     TimelockMs, "timelock_ms", 2_000, 0..=2_592_000_000;
-    /// Share of the snapshot that must take part, in ppm.
+    /// Share of the total voting weight that must vote for a proposal to pass, in ppm.
     QuorumPpm, "quorum_ppm", 200_000, 10_000..=900_000;
-    /// What a proposer deposits, in uFTNS.
+    /// Deposit for opening a proposal, in uFTNS. It is refunded unless the proposal is vetoed.
     ProposalDeposit, "proposal_deposit_uftns", 1_000_000, 0..=1_000_000_000_000;
-    /// Extra hold the arrival tree adds, in ms.
+    /// Safety margin added to the time for which agents hold their results before an event's target time, in ms.
     HoldMarginMs, "hold_margin_ms", 0, 0..=60_000;
-    /// Wanted probability that an agent is armed in time, in ppm.
+    /// Target probability that an agent receives an event before the event is due, in ppm.
     ArrivalPpm, "arrival_p_ppm", 990_000, 500_000..=999_999;
-    /// Failures in 60 s that open a cluster's breaker, when exceeded.
+    /// A cluster's circuit breaker opens when its failures in 60 s exceed this number.
     BreakerCluster, "breaker_cluster_failures", 5, 1..=1_000;
-    /// Failures in 60 s that open a sector's breaker, when exceeded.
+    /// A sector's circuit breaker opens when its failures in 60 s exceed this number.
     BreakerSector, "breaker_sector_failures", 50, 1..=100_000;
-    /// Open sectors that open the global breaker, when exceeded.
+    /// The global circuit breaker opens when the number of open sector breakers exceeds this.
     BreakerGlobal, "breaker_global_sectors", 10, 1..=10_000;
-    /// Registrations one account sponsors in a minute of block time.
+    /// Maximum number of registrations that one account may sponsor per minute of block time.
     SponsoredPerMinute, "sponsored_per_minute", 120, 1..=100_000;
-    /// Premium of requesters outside the access list, in ppm of the base.
+    /// Premium paid by requesters outside the access-list regions, in ppm of the base price.
     PremiumPpm, "premium_ppm", 200_000, 0..=1_000_000;
-    /// Discount of requesters in the access list, in ppm of the base.
+    /// Discount for requesters in the access-list regions, in ppm of the base price.
     DiscountPpm, "discount_ppm", 300_000, 0..=1_000_000;
-    /// Discount for a wholly renewable host, in ppm of the base.
+    /// Discount for work on a fully renewable host, in ppm of the base price. It scales with the renewable share.
     GreenPpm, "green_ppm", 150_000, 0..=1_000_000;
-    /// Transaction weight of a block at which the fee stays as it is: five hundred payments.
+    /// Block weight at which the base fee is stable. The default equals 500 transfers.
     TargetBlockWeight, "target_block_weight", 7_500, 100..=100_000_000;
-    /// The most a unit of weight ever costs, in uFTNS.
+    /// Maximum fee per unit of transaction weight, in uFTNS.
     BaseFeeMax, "base_fee_max_uftns", 100, 0..=1_000_000_000;
-    /// How long bonded money still answers after it was asked back, in ms of block time.
+    /// Unbonding period, during which withdrawn stake can still be slashed, in ms of block time.
     UnbondingMs, "unbonding_ms", 604_800_000, 1_000..=2_592_000_000;
-    /// Share of a bond that a proven offence costs, in ppm.
+    /// Share of the stake that is slashed for a proven offence, in ppm.
     SlashPpm, "slash_ppm", 100_000, 1..=1_000_000;
-    /// Share of a penalty that goes to whoever proved the offence, in ppm; the rest is burned.
+    /// Share of a slashed amount paid to the reporter of the offence, in ppm. The rest is burned.
     SlashRewardPpm, "slash_reward_ppm", 50_000, 0..=500_000;
-    /// Fresh reports an intensity needs.
+    /// Number of fresh oracle reports required to update a region's grid carbon intensity.
     OracleReports, "oracle_reports", 3, 3..=64;
-    /// How long a report counts, in ms of block time.
+    /// Time for which an oracle report stays valid, in ms of block time.
     OracleFreshMs, "oracle_fresh_ms", 86_400_000, 60_000..=2_592_000_000;
-    /// The most an intensity moves in an hour, in ppm of itself.
+    /// Maximum change of a region's grid carbon intensity per hour, in ppm of its value.
     OracleStepPpm, "oracle_step_ppm", 250_000, 1_000..=1_000_000;
-    /// Reviewers who must attest a saving before its credits are issued.
+    /// Number of attestations required to approve a carbon saving, a contribution, a declaration or a purpose
+    /// reclassification.
     CreditReviewers, "credit_reviewers", 2, 1..=16;
-    /// How long a claimed part may be disputed, in ms of block time.
+    /// Challenge period, during which a claimed task part can be disputed, in ms of block time.
     ChallengeMs, "challenge_ms", 3_600_000, 1_000..=604_800_000;
-    /// How long a panel may take for its ruling, in ms of block time.
+    /// Time limit for a dispute panel's ruling, in ms of block time.
     RulingMs, "ruling_ms", 86_400_000, 1_000..=2_592_000_000;
-    /// What whoever disputes a claim answers with, in uFTNS.
+    /// Bond required to dispute a claim, in uFTNS.
     DisputeBond, "dispute_bond_uftns", 1_000_000, 0..=1_000_000_000_000;
-    /// How often work is re-executed, in ppm: a host's bond is at least the price of a part / this.
+    /// Audit rate: the share of work that is re-executed, in ppm. To claim a part, a host needs stake of at least the
+    /// part's price divided by this rate.
     AuditPpm, "audit_ppm", 100_000, 1_000..=1_000_000;
-    /// What a bidder answers with until the auction ends, in uFTNS.
+    /// Bond that a bidder locks until the auction ends, in uFTNS.
     BidBond, "bid_bond_uftns", 100_000, 0..=1_000_000_000;
-    /// Oracles and guardians who must agree on an emergency.
+    /// Number of oracles or guardians that must agree to declare or lift an emergency.
     EmergencySignals, "emergency_signals", 2, 1..=16;
-    /// The most that contributions are paid in a day of block time, in uFTNS; bounded by the supply cap as well.
+    /// Maximum amount minted for contribution rewards per day of block time, in uFTNS. The supply cap also applies.
     EmissionPerPeriod, "emission_per_period_uftns", 1_000_000_000, 0..=1_000_000_000_000_000;
-    /// A quarter of dividends, in ms of block time; the running one keeps the length it began with.
+    /// Length of a dividend quarter, in ms of block time. A change applies from the next quarter.
     DividendQuarterMs, "dividend_quarter_ms", 7_776_000_000, 60_000..=31_622_400_000;
-    /// Share of the treasury that a quarter pays, in ppm.
+    /// Share of the treasury paid as dividends each quarter, in ppm.
     DividendTreasuryPpm, "dividend_treasury_ppm", 500_000, 0..=1_000_000;
-    /// What bonded money counts more for a dividend, in ppm.
+    /// Extra dividend weight of staked funds, in ppm.
     DividendRolePpm, "dividend_role_ppm", 250_000, 0..=1_000_000;
-    /// How often prices of capabilities move, in ms of block time.
+    /// Interval between adjustments of capability prices, in ms of block time.
     PriceStepMs, "price_step_ms", 3_600_000, 60_000..=86_400_000;
-    /// Units of work an agent can do in such a step.
+    /// Assumed capacity of one agent per `price_step_ms`, in units of work.
     AgentStepUnits, "agent_step_units", 1_000, 1..=1_000_000_000;
-    /// Share of what agents can do at which a price stays as it is, in ppm.
+    /// Target utilisation of agent capacity, at which a capability's price is stable, in ppm.
     PriceTargetPpm, "price_target_ppm", 700_000, 10_000..=1_000_000;
-    /// What work costs more at peak hours, in ppm; nothing until a vote says when the mesh is busy.
+    /// Surcharge on work during peak hours, in ppm. The default of 0 disables peak pricing.
     PeakPpm, "peak_ppm", 0, 0..=1_000_000;
-    /// The hour of the day in UTC at which peak hours begin.
+    /// Start of peak hours, as an hour of the day in UTC (inclusive).
     PeakFromHour, "peak_from_hour", 17, 0..=24;
-    /// The hour of the day in UTC at which they end.
+    /// End of peak hours, as an hour of the day in UTC (exclusive).
     PeakToHour, "peak_to_hour", 21, 0..=24;
-    /// What work costs less for whoever uses most, in ppm.
+    /// Maximum volume discount, in ppm.
     VolumePpm, "volume_ppm", 100_000, 0..=500_000;
-    /// Units in the running and the last period that bring it in full.
+    /// Units of work that a requester must use in the current and previous day to get the full volume discount.
     VolumeUnits, "volume_units", 1_000_000, 1..=1_000_000_000_000;
-    /// What money that was held before counts more for a dividend, in ppm.
+    /// Extra dividend weight of funds held through earlier quarters, in ppm.
     DividendHoldingPpm, "dividend_holding_ppm", 250_000, 0..=1_000_000;
-    /// A period of quota, in ms of block time: what was used in it is free again in the next.
+    /// Length of a quota period, in ms of block time. Quota usage resets each period.
     QuotaPeriodMs, "quota_period_ms", 86_400_000, 60_000..=2_592_000_000;
-    /// Units a period of each of its capabilities that a new agent brings its host as quota: a fifth of what it can do in a day.
+    /// Quota that a new agent gives its host for each of its capabilities, in units per period. The default is a fifth
+    /// of an agent's daily capacity.
     QuotaAgentUnits, "quota_agent_units", 4_800, 0..=1_000_000_000;
-    /// Free balance that whoever offers or takes quota must have, in uFTNS.
+    /// Minimum free balance required to offer or take quota, in uFTNS.
     QuotaMinBalance, "quota_min_balance_uftns", 100_000_000, 0..=1_000_000_000_000;
-    /// What a purpose that reviewers found too high costs beyond the difference, in ppm of the task's size.
+    /// Additional penalty for an overstated task purpose, in ppm of the task's value.
     PurposePenaltyPpm, "purpose_penalty_ppm", 100_000, 0..=1_000_000;
-    /// The market's share of what the seller of an order is paid, in ppm; goes to the treasury.
+    /// Market fee deducted from the seller's payment for an order, in ppm. It goes to the treasury.
     MarketFeePpm, "market_fee_ppm", 10_000, 0..=200_000;
-    /// Renewable share below which a worker owes retired credits for what it lacks, in ppm; nobody does at 0.
+    /// Target renewable share, in ppm. A worker below it must retire carbon credits for the shortfall. 0 disables the
+    /// obligation.
     RetirementTargetPpm, "retirement_target_ppm", 700_000, 0..=1_000_000;
-    /// A period of that duty, in ms of block time: what is owed for its footprint is due when it is over.
+    /// Length of a credit retirement period, in ms of block time. The credits owed for a period are due when it ends.
     RetirementPeriodMs, "retirement_period_ms", 86_400_000, 60_000..=2_592_000_000;
-    /// The most that a contribution whose content is much used is paid on top, in ppm of what is asked.
+    /// Maximum bonus for a contribution whose content is widely used, in ppm of the requested reward.
     ImpactBonusPpm, "impact_bonus_ppm", 250_000, 0..=1_000_000;
-    /// What a node must have bonded as validator before a vote gives it a seat, in uFTNS.
+    /// Validator stake that a node must have bonded before a vote can make it a validator, in uFTNS.
     ValidatorBond, "validator_bond_uftns", 100_000_000, 0..=1_000_000_000_000;
-    /// The footprint a unit of work is reckoned with when money is set aside for it, in ug of CO2e; what is really charged is measured.
+    /// Estimated footprint per unit of work, in micrograms of CO2e, used to size an escrow's reserve. The actual charge
+    /// uses the measured footprint.
     CarbonReserveUg, "carbon_reserve_ug_per_unit", 50, 0..=1_000_000_000;
-    /// The most an account's work is discounted for its region in a day of block time, in uFTNS: twice what the busiest requester of
-    /// the recorded day was.
+    /// Maximum regional discount per account per day of block time, in uFTNS. The default is twice the discount of the
+    /// busiest requester in a recorded one-day workload.
     AccessAllowance, "access_allowance_uftns", 2_000_000_000, 0..=1_000_000_000_000_000;
-    /// How long a proven offence locks a validator's account out, in ms of block time; each further offence adds as much.
+    /// Jail term of a validator's account for a proven offence, in ms of block time. Each further offence adds another
+    /// term.
     JailMs, "jail_ms", 2_592_000_000, 1_000..=31_622_400_000;
-    /// Tries of Argon2 that a newcomer needs on average before a validator sponsors it; more under a flood, none at 0.
+    /// Proof-of-work difficulty for a sponsored registration, as the expected number of Argon2 hashes. It rises during
+    /// a flood of registrations. 0 disables the puzzle.
     RegistrationTries, "registration_tries", 32, 0..=4_096;
-    /// Registrations that all validators together sponsor in an hour for one address, with its neighbours (/24 of IPv4, /48 of IPv6); any number at 0.
+    /// Maximum number of registrations that all validators together sponsor per hour for one address prefix (IPv4 /24,
+    /// IPv6 /48). 0 means unlimited.
     RegistrationsPerPrefix, "registrations_per_prefix_hour", 100, 0..=1_000_000;
-    /// What registering a node costs beyond the fee when no validator sponsors it, in uFTNS; goes to the treasury.
+    /// Price of registering a node without a validator as sponsor, in uFTNS, in addition to the fee. It goes to the
+    /// treasury.
     RegistrationPrice, "registration_price_uftns", 1_000_000, 0..=1_000_000_000_000;
-    /// Agents that a host may have before most voters of its sector have heard of it on three days; any number at 0, and nobody has to prove
-    /// anything then.
+    /// Maximum number of agents on a host until a majority of its sector's voters have seen it online on three days. 0
+    /// disables the limit and the probation.
     NewHostAgents, "new_host_agents", 8, 0..=3_000;
-    /// How long a host is away before it leaves the ledger, in ms of block time.
-    GoneMs, "gone_ms", 2_592_000_000, 86_400_000..=31_622_400_000;
-    /// What a newcomer that a validator sponsors is granted for its fees, in uFTNS.
+    /// Time that a host must be offline before it is deregistered, in ms of block time.
+    DeregisterAfterMs, "deregister_after_ms", 2_592_000_000, 86_400_000..=31_622_400_000;
+    /// Grant for transaction fees given to a new node that a validator sponsors, in uFTNS.
     StarterGrant, "starter_grant_uftns", 10_000, 0..=1_000_000_000;
-    /// What a day of service fills that grant up to, in uFTNS.
+    /// Level to which a host's fee grant is topped up after each day online, in uFTNS.
     ServiceGrant, "service_grant_uftns", 100_000, 0..=1_000_000_000;
-    /// The most that the treasury gives for grants in a day of block time, in uFTNS.
+    /// Maximum total of fee grants paid by the treasury per day of block time, in uFTNS.
     GrantsPerPeriod, "grants_per_period_uftns", 100_000_000, 0..=1_000_000_000_000;
-    /// The protocol version that is to hold once enough validators run it; in a genesis, the first.
+    /// Protocol version to activate once enough validators support it. In a genesis, the initial version.
     ProtocolVersion, "protocol_version", 1, 1..=65_535;
 }
 
-/// Text that names no parameter.
+/// Error parsing a parameter name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("parameter `{0}` does not exist; `mesh30k gov parameters` lists those that do")]
+#[error("parameter `{0}` does not exist; run `mesh30k gov parameters` to list all parameters")]
 pub struct ParameterError(pub String);
 
 impl fmt::Display for Parameter {
@@ -203,7 +220,7 @@ impl FromStr for Parameter {
 serde_as_text!(Parameter, "enum": Self::ALL);
 
 impl Parameter {
-    /// Whether it may have this value.
+    /// Returns whether `value` is within the parameter's bounds.
     #[must_use]
     pub const fn allows(self, value: u64) -> bool {
         let (min, max) = self.bounds();
@@ -211,7 +228,7 @@ impl Parameter {
     }
 }
 
-/// The values in force: those that were ever set, defaults for the rest.
+/// The current parameter values. Only explicitly set values are stored; the others use their defaults.
 #[derive(
     Debug,
     Clone,
@@ -228,13 +245,13 @@ impl Parameter {
 pub struct Parameters(pub BTreeMap<Parameter, u64>);
 
 impl Parameters {
-    /// The value in force.
+    /// Returns the current value of a parameter.
     #[must_use]
     pub fn get(&self, parameter: Parameter) -> u64 {
         self.0.get(&parameter).copied().unwrap_or_else(|| parameter.default_value())
     }
 
-    /// Every parameter with its value.
+    /// Iterates over all parameters and their current values.
     pub fn all(&self) -> impl Iterator<Item = (Parameter, u64)> + '_ {
         Parameter::ALL.iter().map(|parameter| (*parameter, self.get(*parameter)))
     }

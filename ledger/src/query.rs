@@ -1,14 +1,18 @@
-//! Reading the state: what nodes, the API and the CLI ask for.
+//! Read-only queries of the ledger state, used by nodes, the API and the CLI.
 
+mod carbon_report;
 mod earnings;
+mod intensity;
 mod tasks;
 mod trade;
 mod upgrades;
 
-pub use earnings::{OwnPay, SeatPay, WorkPay, grant, own_pay};
+pub use carbon_report::{CarbonReport, FundCheck, IntensityPoint, Use, UseKey, UseRow};
+pub use earnings::{AutomaticRewards, HostingReward, ValidatorReward, grant, own_pay};
+pub use intensity::{IntensityBasis, IntensityInForce, intensity};
 pub use tasks::{needed_reserve, standing};
 pub use trade::{
-    Found, auctions, claims_of, contents_of, contributions, emission, open_claims, quota_draws_by_task, savings,
+    FilteredList, auctions, claims_of, contents_of, contributions, emission, open_claims, quota_draws_by_task, savings,
 };
 pub use upgrades::{pending_upgrade, protocol};
 
@@ -20,10 +24,10 @@ use crate::features::carbon::{CreditRecord, CreditTotals, IntensityRecord, Retir
 use crate::features::content::{ContentRecord, PurchaseRecord};
 use crate::features::dividends::DividendRecord;
 use crate::features::emergency::EmergencyRecord;
-use crate::features::emission::{ContributionRecord, EarningsRecord, PeriodRecord, SittingRecord};
+use crate::features::emission::{ContributionRecord, EarningsRecord, PeriodRecord, RewardIntervalRecord};
 use crate::features::escrow::{ClaimRecord, Escrow};
 use crate::features::freeze::FreezeRecord;
-use crate::features::governance::{MAX_HOLDERS, Office, OfficeRecord, Proposal, VoteRecord};
+use crate::features::governance::{ElectedRole, MAX_HOLDERS, Proposal, RoleRecord, VoteRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
 use crate::features::payments::ScheduleRecord;
 use crate::features::pricing::{CapabilityRecord, VolumeRecord};
@@ -33,10 +37,10 @@ use crate::features::reputation::ReputationRecord;
 use crate::features::staking::slash::offence_key;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::hardware::HardwareRecord;
-use crate::features::topology::{AgentRecord, AnchorRecord, ClusterRecord, NodeRecord, SectorRecord, index};
+use crate::features::topology::{AgentRecord, ClusterRecord, NodeRecord, SectorAttestationRecord, SectorRecord, index};
 use crate::features::validators::EpochRecord;
 use crate::fees::BaseFee;
-use crate::finality::{SigningPlace, ValidatorSet};
+use crate::finality::{SigningSlot, ValidatorSet};
 use crate::operators::Operators;
 use crate::parameters::{Parameter, Parameters};
 use crate::records::{Account, Globals, Regions, Tip, Totals};
@@ -50,7 +54,7 @@ use crate::types::{
 type Answer<T> = Result<T, StateError>;
 type State<'a> = &'a dyn StateRead;
 
-/// Entries one list returns, at most, unless its function takes a limit.
+/// Default limit for list queries without a `limit` argument.
 const LIST_MAX: usize = 100_000;
 
 fn list<T: BorshDeserialize + BorshSerialize>(
@@ -62,7 +66,7 @@ fn list<T: BorshDeserialize + BorshSerialize>(
     state.scan(prefix, from, limit)?.iter().map(|(key, value)| decode_record(key, value)).collect()
 }
 
-/// Records that are named by a hash, each with its name.
+/// Lists records keyed by a hash, as `(hash, record)` pairs.
 fn named<T: BorshDeserialize + BorshSerialize>(
     state: State<'_>,
     prefix: &[u8],
@@ -72,7 +76,7 @@ fn named<T: BorshDeserialize + BorshSerialize>(
     Ok(keyed(state, prefix, from, limit)?.into_iter().map(|(name, record)| (Hash(name), record)).collect())
 }
 
-/// Records of accounts, each with its account.
+/// Lists records keyed by account, as `(account id, record)` pairs.
 fn owned<T: BorshDeserialize + BorshSerialize>(
     state: State<'_>,
     prefix: &[u8],
@@ -82,15 +86,17 @@ fn owned<T: BorshDeserialize + BorshSerialize>(
     Ok(keyed(state, prefix, from, limit)?.into_iter().map(|(id, record)| (AccountId(id), record)).collect())
 }
 
-/// Records with what their key says after the prefix.
+/// Lists the records under a prefix, as `(key suffix, record)` pairs.
 fn keyed<const LENGTH: usize, T: BorshDeserialize + BorshSerialize>(
     state: State<'_>,
     prefix: &[u8],
     from: &[u8],
     limit: usize,
 ) -> Answer<Vec<([u8; LENGTH], T)>> {
-    let corrupt =
-        |key: &[u8]| StateError::Corrupt { key: hex::encode(key), reason: "its key does not end with a name".into() };
+    let corrupt = |key: &[u8]| StateError::Corrupt {
+        key: hex::encode(key),
+        reason: "the key does not end with a valid id".into(),
+    };
     let entry = |(key, value): &(Vec<u8>, Vec<u8>)| {
         let name = key.strip_prefix(prefix).and_then(|name| name.try_into().ok()).ok_or_else(|| corrupt(key))?;
         Ok((name, decode_record(key, value)?))
@@ -98,15 +104,15 @@ fn keyed<const LENGTH: usize, T: BorshDeserialize + BorshSerialize>(
     state.scan(prefix, from, limit)?.iter().map(entry).collect()
 }
 
-/// The last block this state is after.
+/// Returns the last block applied to this state.
 ///
 /// # Errors
-/// State that cannot be read (so for every function here).
+/// Fails if the state cannot be read, as does every function in this module.
 pub fn tip(state: State<'_>) -> Answer<Tip> {
     read_or_corrupt(state, keyspace::TIP)
 }
 
-/// Whether there is any state yet: [`crate::genesis::Genesis::initial_changes`] was written.
+/// Returns whether the genesis state ([`crate::genesis::Genesis::initial_changes`]) has been written.
 #[allow(missing_docs, clippy::missing_errors_doc)]
 pub fn is_initialized(state: State<'_>) -> Answer<bool> {
     Ok(state.get(keyspace::TIP)?.is_some())
@@ -117,7 +123,7 @@ macro_rules! singles {
         $(#[$doc])*
         ///
         /// # Errors
-        /// State that cannot be read.
+        /// Fails if the state cannot be read.
         pub fn $name(state: State<'_>) -> Answer<$kind> {
             read_or_corrupt(state, $key)
         }
@@ -125,36 +131,37 @@ macro_rules! singles {
 }
 
 singles! {
-    /// Chain and genesis.
+    /// Returns the chain id and genesis hash.
     context: ChainContext = keyspace::CONTEXT;
-    /// The number of the validator set.
+    /// Returns the current epoch.
     epoch: Epoch = keyspace::EPOCH;
-    /// The validators.
+    /// Returns the current validator set.
     validator_set: ValidatorSet = keyspace::VALIDATORS;
-    /// The operators.
+    /// Returns the operator keys.
     operators: Operators = keyspace::OPERATORS;
-    /// The parameters in force.
+    /// Returns the current parameters.
     parameters: Parameters = keyspace::PARAMETERS;
-    /// Intensities and the access list.
+    /// Returns the regional tables: carbon intensities, access list and vulnerable list.
     regions: Regions = keyspace::REGIONS;
-    /// Totals, counters, open votes.
+    /// Returns the chain-wide totals, counters and open votes.
     globals: Globals = keyspace::GLOBALS;
-    /// Who validates, and since when it was not paid for that.
-    sitting: SittingRecord = SittingRecord::KEY;
+    /// Returns the current validator reward interval.
+    reward_interval: RewardIntervalRecord = RewardIntervalRecord::KEY;
 }
 
-/// The validators of the block after the next: those that the header of the next has to name.
+/// Returns the validator set for the next header's `next_validators_hash`. This set certifies the block at the tip's
+/// height + 2.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn next_validator_set(state: State<'_>) -> Answer<ValidatorSet> {
     read(state, keyspace::NEXT_VALIDATORS)?.map_or_else(|| validator_set(state), Ok)
 }
 
-/// Who certifies the blocks of an epoch; nothing of one that has not begun or is forgotten.
+/// Returns an epoch's validator set, or `None` if the epoch is in the future or has been pruned.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn validators_of(state: State<'_>, asked: Epoch) -> Answer<Option<ValidatorSet>> {
     if asked == epoch(state)? {
         return validator_set(state).map(Some);
@@ -167,7 +174,7 @@ macro_rules! lookups {
         $(#[$doc])*
         ///
         /// # Errors
-        /// State that cannot be read.
+        /// Fails if the state cannot be read.
         pub fn $name(state: State<'_>, $($arg: $arg_kind),*) -> Answer<Option<$kind>> {
             read(state, &$key)
         }
@@ -175,226 +182,228 @@ macro_rules! lookups {
 }
 
 lookups! {
-    /// An account.
+    /// Looks up an account.
     account(id: &AccountId) -> Account = keyspace::account(id);
-    /// An escrow.
+    /// Looks up an escrow.
     escrow(id: &EscrowId) -> Escrow = Escrow::key(id);
-    /// A worker's claim on a part.
+    /// Looks up a worker's claim on a task part.
     claim(escrow: &EscrowId, part: u32) -> ClaimRecord = ClaimRecord::key(escrow, part);
-    /// A claimed contribution.
+    /// Looks up a claimed contribution.
     contribution(evidence: &Hash) -> ContributionRecord = ContributionRecord::key(evidence);
-    /// Content.
+    /// Looks up a registered content item.
     content(id: &Hash) -> ContentRecord = ContentRecord::key(id);
-    /// What an account has paid for content.
+    /// Looks up an account's purchases of a content item.
     purchase(content: &Hash, buyer: &AccountId) -> PurchaseRecord = PurchaseRecord::key(content, buyer);
-    /// An auction.
+    /// Looks up an auction.
     auction(id: &Hash) -> AuctionRecord = AuctionRecord::key(id);
-    /// An account's reputation; nothing when it never changed.
+    /// Looks up an account's reputation. `None` if it has never changed.
     reputation(id: &AccountId) -> ReputationRecord = ReputationRecord::key(id);
-    /// How well an account predicts what its work emits; nothing when it never served an auction's order.
+    /// Looks up the accuracy of an account's emission predictions. `None` if it has never completed auctioned work.
     calibration(id: &AccountId) -> CalibrationRecord = CalibrationRecord::key(id);
-    /// What a task is for, if that was declared.
+    /// Looks up a task's purpose, if one was declared.
     purpose(escrow: &EscrowId) -> PurposeRecord = PurposeRecord::key(escrow);
-    /// What is signalled about a region.
+    /// Looks up a region's emergencies and signals.
     emergency(region: Region) -> EmergencyRecord = EmergencyRecord::key(region);
-    /// A capability's price and use, as last written; [`CapabilityRecord::at`] brings it to a time.
+    /// Looks up a capability's stored price and usage. [`CapabilityRecord::at`] advances it to a given time.
     capability(capability: Capabilities) -> CapabilityRecord = CapabilityRecord::key(capability);
-    /// What a requester has used lately.
+    /// Looks up a requester's recent usage.
     volume(account: &AccountId) -> VolumeRecord = VolumeRecord::key(account);
-    /// An account's quota of a capability, as last written; what was used counts in its period only.
+    /// Looks up an account's stored quota for a capability. The stored usage may be from an earlier period.
     quota(account: &AccountId, capability: Capabilities) -> QuotaRecord = QuotaRecord::key(account, capability);
-    /// Quota on offer or lent.
+    /// Looks up a quota offer or loan.
     quota_offer(id: &Hash) -> QuotaOffer = QuotaOffer::key(id);
-    /// What an emergency took for a task.
+    /// Looks up a task's emergency quota draw.
     quota_draw(escrow: &EscrowId) -> QuotaDraw = QuotaDraw::key(escrow);
-    /// Something on the market.
+    /// Looks up a market listing.
     listing(id: &Hash) -> ListingRecord = ListingRecord::key(id);
-    /// An order of something listed; its money is in the escrow of the same name.
+    /// Looks up a market order. Its funds are in the escrow with the same id.
     order(escrow: &EscrowId) -> OrderRecord = OrderRecord::key(escrow);
-    /// What a sector's voters say of a period.
-    anchor(period: u64, sector: SectorId) -> AnchorRecord = AnchorRecord::key(period, sector);
-    /// What a period brings for what the ledger sees by itself.
+    /// Looks up a sector's attestations for a period.
+    anchor(period: u64, sector: SectorId) -> SectorAttestationRecord = SectorAttestationRecord::key(period, sector);
+    /// Looks up a period's inputs for validator and host rewards.
     period(period: u64) -> PeriodRecord = PeriodRecord::key(period);
-    /// What the ledger itself paid an account.
+    /// Looks up the automatic rewards paid to an account.
     earnings(account: &AccountId) -> EarningsRecord = EarningsRecord::key(account);
-    /// What a quarter that ended still owes.
+    /// Looks up the dividend of a past quarter.
     dividend(quarter: u32) -> DividendRecord = DividendRecord::key(quarter);
-    /// Payments to come.
+    /// Looks up a payment schedule.
     schedule(id: &Hash) -> ScheduleRecord = ScheduleRecord::key(id);
-    /// What an account has bonded.
+    /// Looks up an account's stake.
     bond(id: &AccountId) -> BondRecord = BondRecord::key(id);
-    /// Whether, and since when, an account is locked out for an offence.
+    /// Looks up an account's current or past jail term.
     jail(id: &AccountId) -> JailRecord = JailRecord::key(id);
-    /// The validators of an epoch that runs or still answers.
+    /// Looks up an epoch's validators. They are kept until the deadline for evidence from that epoch.
     epoch_validators(epoch: Epoch) -> EpochRecord = EpochRecord::key(epoch);
-    /// The transaction that proved what a validator signed at this place.
-    punished(place: &SigningPlace) -> TxId = offence_key(place);
-    /// What an account declared, of the sort of `like`, and what waits for attestations.
+    /// Looks up the id of the transaction that proved an equivocation in this signing slot.
+    punished(place: &SigningSlot) -> TxId = offence_key(place);
+    /// Looks up an account's pending declaration of the same kind as `like`.
     declaration(id: &AccountId, like: &Declaration) -> DeclarationRecord = DeclarationRecord::key(id, like);
-    /// An account's carbon credits.
+    /// Looks up an account's carbon credits.
     credits(id: &AccountId) -> CreditRecord = CreditRecord::key(id);
-    /// What a worker owes in retired credits, as last written; [`RetirementRecord::at`] brings it to a period.
+    /// Looks up a worker's stored retirement obligation. [`RetirementRecord::at`] advances it to a given period.
     retirement(worker: &AccountId) -> RetirementRecord = RetirementRecord::key(worker);
-    /// A claimed saving.
+    /// Looks up a claimed carbon saving.
     saving(evidence: &Hash) -> SavingRecord = SavingRecord::key(evidence);
-    /// What oracles say of a region's grid.
+    /// Looks up the oracle reports on a region's grid intensity.
     reported_intensity(region: Region) -> IntensityRecord = IntensityRecord::key(region);
-    /// A term in an office.
-    office(office: Office, account: &AccountId) -> OfficeRecord = OfficeRecord::key(office, account);
-    /// A proposal.
+    /// Looks up an account's term in a role.
+    role(role: ElectedRole, account: &AccountId) -> RoleRecord = RoleRecord::key(role, account);
+    /// Looks up a proposal.
     proposal(id: ProposalId) -> Proposal = Proposal::key(id);
-    /// An account's vote on a proposal.
+    /// Looks up an account's vote on a proposal.
     vote(id: ProposalId, voter: &AccountId) -> VoteRecord = VoteRecord::key(id, voter);
-    /// A node.
+    /// Looks up a node.
     node(id: NodeId) -> NodeRecord = NodeRecord::key(id);
-    /// What a node's machine cost to make, if its operator said so.
+    /// Looks up a node's declared hardware.
     hardware(node: NodeId) -> HardwareRecord = HardwareRecord::key(node);
-    /// The node of an account.
+    /// Looks up the id of an account's node.
     node_of_account(id: &AccountId) -> NodeId = index::node_of_account(id);
-    /// The node with this peer id (in bytes).
+    /// Looks up a node id by peer id (as bytes).
     node_of_transport(transport_key: &[u8]) -> NodeId = index::node_of_transport(transport_key);
-    /// An agent.
+    /// Looks up an agent.
     agent(id: AgentId) -> AgentRecord = AgentRecord::key(id);
-    /// A sector.
+    /// Looks up a sector.
     sector(id: SectorId) -> SectorRecord = SectorRecord::key(id);
-    /// A cluster.
+    /// Looks up a cluster.
     cluster(id: ClusterId) -> ClusterRecord = ClusterRecord::key(id);
-    /// The freeze of exactly this scope.
+    /// Looks up a freeze by its exact scope.
     freeze(scope: &Scope) -> FreezeRecord = FreezeRecord::key(scope);
 }
 
-/// One parameter's value in force.
+/// Returns the current value of a parameter.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn parameter(state: State<'_>, parameter: Parameter) -> Answer<u64> {
     Ok(parameters(state)?.get(parameter))
 }
 
-/// All carbon credits.
+/// Returns the carbon credit totals.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn credit_totals(state: State<'_>) -> Answer<CreditTotals> {
     Ok(read(state, CreditTotals::KEY)?.unwrap_or_default())
 }
 
-/// What a unit of weight costs in the next block.
+/// Returns the next block's price per unit of weight.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn base_fee(state: State<'_>) -> Answer<BaseFee> {
     Ok(read(state, keyspace::BASE_FEE)?.unwrap_or(BaseFee(0)).within(&parameters(state)?))
 }
 
-/// Where all money is.
+/// Returns the token totals by category.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn totals(state: State<'_>) -> Answer<Totals> {
     Ok(globals(state)?.totals)
 }
 
-/// Milligrams of CO2e a kilowatt-hour of a region's grid: by oracles while their median is fresh, else by the table.
+/// Returns a region's grid intensity in milligrams of CO2e per kilowatt-hour: the oracle median if it is fresh,
+/// otherwise the table value.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn intensity_mg_per_kwh(state: State<'_>, region: Region) -> Answer<u64> {
-    Ok(crate::features::carbon::intensity(state, region)?.mg_per_kwh)
+    Ok(intensity(state, region)?.mg_per_kwh)
 }
 
-/// The number an account's next transaction carries; 0 when it does not exist.
+/// Returns the nonce of an account's next transaction, or 0 if the account does not exist.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn next_nonce(state: State<'_>, id: &AccountId) -> Answer<u64> {
     Ok(account(state, id)?.map_or(0, |account| account.nonce))
 }
 
-/// Up to `limit` proposals in order of number.
+/// Returns up to `limit` proposals, ordered by id.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn proposals(state: State<'_>, limit: usize) -> Answer<Vec<Proposal>> {
     list(state, Proposal::PREFIX, &[], limit)
 }
 
-/// Up to `limit` votes on a proposal, in order of account.
+/// Returns up to `limit` votes on a proposal, ordered by account id.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn votes(state: State<'_>, id: ProposalId, limit: usize) -> Answer<Vec<(AccountId, VoteRecord)>> {
     owned(state, &keyspace::key(VoteRecord::PREFIX, &[&id.0.to_be_bytes()]), &[], limit)
 }
 
-/// Everything that emergencies took and have not given back.
+/// Returns all outstanding emergency quota draws.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn quota_draws(state: State<'_>) -> Answer<Vec<QuotaDraw>> {
     list(state, QuotaDraw::PREFIX, &[], LIST_MAX)
 }
 
-/// Up to `limit` listings in order of name, beginning with `from`.
+/// Returns up to `limit` listings ordered by id, starting at `from`.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn listings(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, ListingRecord)>> {
     named(state, ListingRecord::PREFIX, &ListingRecord::key(from), limit)
 }
 
-/// Up to `limit` offers and loans of quota in order of name.
+/// Returns up to `limit` quota offers and loans, ordered by id.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn quota_offers(state: State<'_>, limit: usize) -> Answer<Vec<(Hash, QuotaOffer)>> {
     named(state, QuotaOffer::PREFIX, &[], limit)
 }
 
-/// Up to `limit` accounts with what they have bonded, in order of account, beginning with `from`.
+/// Returns up to `limit` stake records ordered by account id, starting at `from`.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn bonds(state: State<'_>, from: &AccountId, limit: usize) -> Answer<Vec<(AccountId, BondRecord)>> {
     owned(state, BondRecord::PREFIX, &BondRecord::key(from), limit)
 }
 
-/// Up to `limit` schedules of payments in order of name, beginning with `from`.
+/// Returns up to `limit` payment schedules ordered by id, starting at `from`.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn schedules(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, ScheduleRecord)>> {
     named(state, ScheduleRecord::PREFIX, &ScheduleRecord::key(from), limit)
 }
 
-/// Terms in an office in order of account, those that are over and not yet cleared away included.
+/// Returns the holders of a role with their terms of office, ordered by account id. Includes expired terms that have
+/// not been pruned yet.
 ///
 /// # Errors
-/// State that cannot be read.
-pub fn terms(state: State<'_>, office: Office) -> Answer<Vec<(AccountId, OfficeRecord)>> {
-    owned(state, &OfficeRecord::keys_of(office), &[], MAX_HOLDERS)
+/// Fails if the state cannot be read.
+pub fn terms(state: State<'_>, role: ElectedRole) -> Answer<Vec<(AccountId, RoleRecord)>> {
+    owned(state, &RoleRecord::keys_of(role), &[], MAX_HOLDERS)
 }
 
-/// Every node in order of number.
+/// Returns all nodes, ordered by id.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn nodes(state: State<'_>) -> Answer<Vec<NodeRecord>> {
     list(state, NodeRecord::PREFIX, &[], LIST_MAX)
 }
 
-/// Up to `limit` agents in order of number, beginning with `from`.
+/// Returns up to `limit` agents ordered by id, starting at `from`.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn agents(state: State<'_>, from: AgentId, limit: usize) -> Answer<Vec<AgentRecord>> {
     list(state, AgentRecord::PREFIX, &AgentRecord::key(from), limit)
 }
 
-/// The agents of a node in order of number.
+/// Returns a node's agents, ordered by id.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn agents_of_node(state: State<'_>, id: NodeId) -> Answer<Vec<AgentRecord>> {
     let ranges = node(state, id)?.map(|node| node.agents).unwrap_or_default();
     let mut found = Vec::new();
@@ -405,19 +414,19 @@ pub fn agents_of_node(state: State<'_>, id: NodeId) -> Answer<Vec<AgentRecord>> 
     Ok(found)
 }
 
-/// The agents of a cluster in order of seating.
+/// Returns a cluster's agents, in order of placement.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn agents_of_cluster(state: State<'_>, id: ClusterId) -> Answer<Vec<AgentRecord>> {
     let members = cluster(state, id)?.map(|cluster| cluster.agents).unwrap_or_default();
     members.into_iter().map(|agent| read_or_corrupt(state, &AgentRecord::key(agent))).collect()
 }
 
-/// The agents of a sector, cluster by cluster.
+/// Returns a sector's agents, grouped by cluster.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn agents_of_sector(state: State<'_>, id: SectorId) -> Answer<Vec<AgentRecord>> {
     let mut found = Vec::new();
     for cluster in clusters(state, id)? {
@@ -426,42 +435,42 @@ pub fn agents_of_sector(state: State<'_>, id: SectorId) -> Answer<Vec<AgentRecor
     Ok(found)
 }
 
-/// Every sector in order of number.
+/// Returns all sectors, ordered by id.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn sectors(state: State<'_>) -> Answer<Vec<SectorRecord>> {
     list(state, SectorRecord::PREFIX, &[], LIST_MAX)
 }
 
-/// The clusters of a sector in order of index.
+/// Returns a sector's clusters, ordered by index.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn clusters(state: State<'_>, sector: SectorId) -> Answer<Vec<ClusterRecord>> {
     list(state, &ClusterRecord::keys_of(sector), &[], LIST_MAX)
 }
 
-/// The voters of a sector's group; none when it does not exist.
+/// Returns a sector's voters, or an empty list if the sector does not exist.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn sector_voters(state: State<'_>, id: SectorId) -> Answer<Vec<NodeId>> {
     Ok(sector(state, id)?.map(|sector| sector.voters).unwrap_or_default())
 }
 
-/// Every freeze in force.
+/// Returns all active freezes.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn freezes(state: State<'_>) -> Answer<Vec<FreezeRecord>> {
     list(state, FreezeRecord::PREFIX, &[], LIST_MAX)
 }
 
-/// When something next falls due: a proposer makes a block then even without transactions.
+/// Returns the time of the next scheduled action. The proposer creates a block then, even without transactions.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
     match state.scan(keyspace::DUE, &[], 1)?.first() {
         Some((key, _)) => Ok(Some(crate::state::keyspace::parse_due(key)?.0)),
@@ -469,7 +478,7 @@ pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
     }
 }
 
-/// The key an account is stored under, for proofs.
+/// Returns an account's storage key, for use in state proofs.
 #[must_use]
 pub fn account_key(id: &AccountId) -> Vec<u8> {
     keyspace::account(id).to_vec()

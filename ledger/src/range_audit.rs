@@ -1,41 +1,41 @@
-//! Whether the nodes of a range of blocks are all there and lead to its root: for whoever takes them from a file.
+//! Streaming verification of the block MMR (Merkle mountain range), for importing it from an untrusted file.
 
 use crate::codec::decode;
 use crate::mmr::{Peaks, parent};
 use crate::state::keyspace;
 use crate::types::Hash;
 
-/// Begins every key of the range's nodes.
+/// Key prefix of the MMR nodes.
 pub const RANGE_PREFIX: &[u8] = &[keyspace::BLOCKS];
-/// Levels of a range, at most: more blocks than any chain has.
+/// Maximum number of MMR levels. Enough for any block count.
 const LEVELS_MAX: usize = 64;
 
-/// Follows the nodes of a range in the order of their keys: the leaves first, then level by level. Nothing of it is kept but how many
-/// there are on each level, and the last of each.
+/// Verifies MMR nodes in key order: the leaves first, then level by level. It stores only the count and the last node
+/// of each level.
 #[derive(Debug, Default)]
 pub struct RangeAudit {
     levels: Vec<(u64, Hash)>,
 }
 
-/// Why nodes are no range.
+/// The reason a sequence of nodes is not a valid MMR.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum RangeError<E> {
-    #[error("it is not the next node of the range of blocks")]
+    #[error("the block history node is malformed or out of order")]
     NotNext,
-    #[error("it is not the hash of the two nodes below it")]
+    #[error("the block history node is not the hash of its two children")]
     Hash,
-    #[error("the range of blocks is not whole")]
-    NotWhole,
-    #[error("the range of blocks cannot be read back")]
+    #[error("the block history is incomplete")]
+    Incomplete,
+    #[error("cannot read back the block history")]
     Below(#[source] E),
 }
 
 impl RangeAudit {
-    /// Takes the next node; `below` reads those that were taken before.
+    /// Verifies the next node. `below` reads nodes that were accepted earlier.
     ///
     /// # Errors
-    /// It is not the next one, or not what those below it lead to.
+    /// Fails if the node is out of order or is not the hash of its children.
     pub fn take<E>(
         &mut self,
         key: &[u8],
@@ -60,28 +60,28 @@ impl RangeAudit {
         Ok(())
     }
 
-    /// The root, once all nodes were taken.
+    /// Returns the root after all nodes have been verified.
     ///
     /// # Errors
-    /// Some are missing.
+    /// Fails if nodes are missing.
     pub fn finish<E>(&self) -> Result<Hash, RangeError<E>> {
         let count = self.levels.first().map_or(0, |(count, _)| *count);
         let mut halves = count;
         for (found, _) in &self.levels {
             if *found != halves {
-                return Err(RangeError::NotWhole);
+                return Err(RangeError::Incomplete);
             }
             halves >>= 1_u32;
         }
         if halves != 0 {
-            return Err(RangeError::NotWhole);
+            return Err(RangeError::Incomplete);
         }
-        // On each level, the last node is a peak where it has no other beside it.
+        // The last node of a level is a peak if it has no sibling.
         let peaks = self.levels.iter().rev().filter(|(found, _)| found & 1 == 1);
         Ok(Peaks { count, hashes: peaks.map(|(_, hash)| *hash).collect() }.root())
     }
 
-    /// Level and index, if this key is that of the next node on the level reached, or of the first on the one above.
+    /// Returns the level and index of `key` if it is the next node on the current level or the first on the next level.
     fn place(&self, key: &[u8]) -> Option<(u8, u64)> {
         let reached = self.levels.len();
         let next = self.levels.last().map(|(found, _)| (reached.saturating_sub(1), *found));
@@ -124,9 +124,9 @@ mod tests {
         audit.finish()
     }
 
-    /// Every range leads to its own root, and no node of it can be left out, changed or added to.
+    /// Removing, changing or adding any node must fail or change the root.
     #[test]
-    fn only_the_whole_range_leads_to_its_root() {
+    fn only_complete_mmr_yields_its_root() {
         for blocks in 0..=33 {
             let state = range(blocks);
             let nodes = state.scan(RANGE_PREFIX, &[], 1_000).unwrap();

@@ -1,4 +1,4 @@
-//! Receipts: a transaction, what became of it, and everything needed to check both offline.
+//! Transaction receipts: a transaction, its outcome and the proofs to verify both offline.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -14,38 +14,39 @@ use crate::outcome::{Outcome, outcome_leaves};
 use crate::transaction::SignedTransaction;
 use crate::types::TxId;
 
-/// Proof of what happened to one transaction.
+/// Proof that a transaction was included in a final block with a given outcome.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Receipt {
-    /// What was asked for.
+    /// The signed transaction.
     pub transaction: SignedTransaction,
-    /// What became of it.
+    /// The transaction's outcome.
     pub outcome: Outcome,
-    /// From the transaction to the header's root.
+    /// Inclusion proof of the transaction under the header's transaction root.
     pub transaction_proof: ListProof,
-    /// From the outcome to the commitment's root.
+    /// Inclusion proof of the outcome under the commitment's outcomes root.
     pub outcome_proof: ListProof,
-    /// That the block is final and led to this.
+    /// Proof that the block and its commitment are final.
     #[serde(flatten)]
     pub finality: FinalityProof,
 }
 
-/// Why a receipt proves nothing.
+/// The reason a receipt is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum ReceiptError {
-    #[error("its block is not proven to be final")]
+    #[error("the block is not proven to be final")]
     NotFinal(#[from] FinalityProofError),
-    #[error("the transaction is for another chain than the genesis")]
+    #[error("the transaction is for a different chain than the genesis")]
     WrongChain,
-    #[error("the transaction is not among those of the block, or it was changed")]
+    #[error("the transaction is not in the block, or it was modified")]
     NotInBlock,
     #[error("the outcome is not the one that was certified for this transaction")]
     WrongOutcome,
 }
 
 impl Receipt {
-    /// Makes the receipt of the transaction at `index` of the block that `finality` is about; nothing when there is none.
+    /// Builds the receipt for the transaction at `index`, or returns `None` if it is out of range. `finality` must be
+    /// the proof for `block`.
     #[must_use]
     pub fn build(block: &Block, execution: &Execution, finality: FinalityProof, index: usize) -> Option<Self> {
         let leaves = |list: &[SignedTransaction]| list.iter().map(SignedTransaction::leaf).collect::<Vec<_>>();
@@ -59,16 +60,16 @@ impl Receipt {
         })
     }
 
-    /// The transaction's name.
+    /// Returns the transaction id.
     #[must_use]
     pub fn id(&self) -> TxId {
         self.transaction.id()
     }
 
-    /// Checks everything with nothing but the genesis.
+    /// Verifies the receipt against the genesis.
     ///
     /// # Errors
-    /// The first thing that does not fit.
+    /// Returns the first check that fails.
     pub fn verify(&self, genesis: &Genesis) -> Result<(), ReceiptError> {
         self.finality.verify(genesis)?;
         let FinalityProof { header, commitment, .. } = &self.finality;
@@ -78,7 +79,8 @@ impl Receipt {
         if self.transaction_proof.root_from(&self.transaction.leaf()) != Some(header.tx_root) {
             return Err(ReceiptError::NotInBlock);
         }
-        // Outcomes stand first in their list and in the order of the transactions: the same position ties them.
+        // The outcomes tree starts with the transaction outcomes, in transaction order. An outcome therefore belongs to
+        // the transaction with the same index.
         let root = self.outcome_proof.root_from(&self.outcome.leaf(&self.id()));
         if root != Some(commitment.outcomes_root) || self.outcome_proof.index != self.transaction_proof.index {
             return Err(ReceiptError::WrongOutcome);

@@ -1,234 +1,328 @@
-//! Why a transaction is not carried out. Order of the variants is order of precedence: the first that applies is told.
+//! Transaction rejections: typed values with stable error codes.
+//!
+//! A rejection is consensus data. It is hashed into the block's outcomes root, and a failed proposal stores one in the state. Only its
+//! tag and its fields are encoded, so messages and descriptions can be reworded without forking the chain.
+//!
+//! To add a rejection, add a row with an unused tag to the table below, and trigger it in `ledger/tests/it/bad_input/history.rs`. To remove
+//! one, delete its row. The other rows keep their encoding. Never change or reuse a released tag or code.
 
-use borsh::{BorshDeserialize, BorshSerialize};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+mod details;
+pub(crate) mod macros;
 
-use crate::features::emission::Contribution;
-use crate::features::governance::Office;
-use crate::features::staking::StakeRole;
+pub use details::{Done, EvidenceFlaw, Field, Ineligible, Limit, Mismatch, Missing, Owned, SelfAction};
+
+use self::macros::{rejections, tagged_enum};
 use crate::keys::PublicKey;
 use crate::parameters::Parameter;
+use crate::types::Contribution;
+use crate::types::ElectedRole;
+use crate::types::StakeRole;
 use crate::types::{
     AccountId, AgentId, Capabilities, CarbonMass, ChainId, EscrowId, Hash, NodeId, ProposalId, Scope, SectorId, TimeMs,
     Uftns,
 };
 
-/// One reason, with the field, the value and the limit.
-#[derive(
-    Debug, Clone, PartialEq, Eq, thiserror::Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
-pub enum Rejection {
-    // Not validly signed for this chain: such a transaction may not even stand in a block.
-    #[error("transaction is for chain {found} (or another genesis), this is {expected}")]
-    WrongChain { found: ChainId, expected: ChainId },
-    #[error("transaction has {bytes} bytes, at most {max} are taken")]
-    TooLarge { bytes: u64, max: u64 },
-    #[error("transaction carries {found} signatures, at most {max} are taken")]
-    TooManySignatures { found: u64, max: u64 },
-    #[error("signatures are not in strictly ascending order of key at {0}")]
-    SignatureOrder(PublicKey),
-    #[error("account {0} has not signed before and its key policy is missing or belongs to another account")]
-    UnknownPolicy(AccountId),
-    #[error("key {key} may not sign for {account}")]
-    StrangerKey { key: PublicKey, account: AccountId },
-    #[error("{found} keys signed for {account}, {threshold} are needed")]
-    BelowThreshold { account: AccountId, found: u64, threshold: u64 },
-    #[error("a {0} cannot be sponsored; only the registration of a host and a change of its addresses can")]
-    SponsorNotAllowed(String),
-    #[error("signature of key {0} is not valid")]
-    BadSignature(PublicKey),
+rejections! {
+    Void {
+        /// The transaction was signed for another chain or another genesis.
+        0 "wrong_chain" WrongChain { found: ChainId, expected: ChainId }
+            => "transaction was signed for chain {found} or another genesis, but this is chain {expected}; \
+                sign it for this network";
+        /// The encoded transaction exceeds the size limit.
+        1 "too_large" TooLarge { bytes: u64, max: u64 }
+            => "transaction is {bytes} bytes and the limit is {max}; split it into smaller transactions";
+        /// The transaction has more signatures than allowed.
+        2 "too_many_signatures" TooManySignatures { found: u64, max: u64 }
+            => "transaction has {found} signatures and the limit is {max}; remove the extra signatures";
+        /// The signatures are not sorted by key, or a key signed twice.
+        3 "signature_order" SignatureOrder(key: PublicKey)
+            => "signature of key {key} is out of order or duplicated; sort the signatures by key";
+        /// An account's first transaction must be signed by its only key or include its key policy.
+        4 "unknown_policy" UnknownPolicy(account: AccountId)
+            => "the key policy of account {account} is missing or does not match; \
+                include it in the account's first transaction";
+        /// A signing key is not in the account's key policy.
+        5 "unauthorised_key" UnauthorisedKey { key: PublicKey, account: AccountId }
+            => "key {key} is not authorised for account {account}; sign with the account's current keys";
+        /// Fewer keys signed than the account's key policy requires.
+        6 "below_threshold" BelowThreshold { account: AccountId, found: u64, threshold: u64 }
+            => "account {account} requires {threshold} signatures but has {found}; add the missing signatures";
+        /// The operation cannot be sponsored, or there are sponsor signatures without a sponsor.
+        7 "sponsor_not_allowed" SponsorNotAllowed
+            => "only a host registration or an address change can have a sponsor, and it must name the sponsor; \
+                remove the sponsor and its signatures";
+        /// A signature does not match the transaction.
+        8 "bad_signature" BadSignature(key: PublicKey)
+            => "signature of key {key} is invalid; sign the transaction again";
+    }
 
-    // Signed, and without effect: neither nonce nor fee is taken, else anybody could make an account pay again.
-    #[error("transaction was valid until {valid_until}, the block's time is {time}")]
-    Expired { valid_until: TimeMs, time: TimeMs },
-    #[error("account {0} does not exist; it must receive something first")]
-    UnknownAccount(AccountId),
-    #[error("sponsor {0} does not exist")]
-    UnknownSponsor(AccountId),
-    #[error("nonce {found} was used already, the next is {expected}")]
-    Replayed { found: u64, expected: u64 },
-    #[error("nonce {found} is ahead, the next is {expected}")]
-    NonceAhead { found: u64, expected: u64 },
+    Uncharged {
+        /// The transaction expired before it was included in a block.
+        9 "expired" Expired { valid_until: TimeMs, time: TimeMs }
+            => "transaction expired at {valid_until} and the block time is {time}; sign it again with a later expiry";
+        /// The sender's account has never received funds.
+        10 "unknown_account" UnknownAccount(account: AccountId)
+            => "account {account} does not exist; send it some FTNS first";
+        /// The sponsor's account has never received funds.
+        11 "unknown_sponsor" UnknownSponsor(sponsor: AccountId)
+            => "sponsor account {sponsor} does not exist; choose a funded sponsor";
+        /// An earlier transaction from the account consumed this nonce.
+        12 "replayed" Replayed { found: u64, expected: u64 }
+            => "nonce {found} was already used; the account's next nonce is {expected}";
+        /// The nonce is higher than the account's next nonce.
+        13 "nonce_ahead" NonceAhead { found: u64, expected: u64 }
+            => "nonce {found} is too high; submit the transaction with nonce {expected} first";
+    }
 
-    // Signed and due: nonce and fee are taken.
-    #[error("fee of {fee} exceeds the limit of {limit}")]
-    FeeLimit { fee: Uftns, limit: Uftns },
-    #[error("fee of {fee} exceeds the balance of {balance}")]
-    FeeUnaffordable { fee: Uftns, balance: Uftns },
-    #[error("{scope} is frozen until {until}")]
-    Frozen { scope: Scope, until: TimeMs },
-    #[error("{field} has {found}, {min} to {max} are taken")]
-    OutOfBounds { field: String, found: u64, min: u64, max: u64 },
-    #[error("amount is nothing; send at least 0.000001 FTNS")]
-    ZeroAmount,
-    #[error("amounts add up to more than can exist")]
-    AmountOverflow,
-    #[error("{needed} are needed, the free balance is {balance}")]
-    Overdrawn { needed: Uftns, balance: Uftns },
-    #[error("deadline {deadline} is not after the block's time, {time}")]
-    DeadlinePassed { deadline: TimeMs, time: TimeMs },
-    #[error("deadline {deadline} is later than the latest allowed, {latest}")]
-    DeadlineTooFar { deadline: TimeMs, latest: TimeMs },
-
-    // Escrows.
-    #[error("capability {found:#x} is not exactly one of {known:#x}")]
-    BadCapability { found: u64, known: u64 },
-    #[error("agent {agent} cannot do what the escrow asks for")]
-    NotCapable { agent: AgentId },
-    #[error("escrow {0} does not exist")]
-    UnknownEscrow(EscrowId),
-    #[error("escrow {0} is closed")]
-    EscrowClosed(EscrowId),
-    #[error("escrow belongs to {opener}; only its opener accepts parts of it")]
-    NotOpener { opener: AccountId },
-    #[error("receipt names {field} {found}, the escrow names {expected}")]
-    ReceiptMismatch { field: String, found: Hash, expected: Hash },
-    #[error("part {part} does not exist, the task has {parts} parts")]
-    UnknownPart { part: u32, parts: u32 },
-    #[error("part {0} was released already")]
-    PartReleased(u32),
-    #[error("the task ended with code {0}; only 0 is paid")]
-    TaskFailed(i32),
-    #[error("agent {agent} is hosted by node {host}, the receipt names node {found}")]
-    WrongHost { agent: AgentId, host: NodeId, found: NodeId },
-    #[error("receipt is not signed by the {0}")]
-    ReceiptSignature(String),
-    #[error("grid intensity of {found} mg/kWh is below {min}, the least believed of the host's region")]
-    IntensityTooLow { found: u64, min: u64 },
-    #[error("renewable share of {found} ppm exceeds the {attested} ppm attested for node {host}")]
-    RenewableNotAttested { host: NodeId, found: u32, attested: u32 },
-    #[error("receipt states {} of CO2e, its energy and intensity give {}", CarbonMass(*found), CarbonMass(*expected))]
-    CarbonMismatch { found: u64, expected: u64 },
-
-    // Topology.
-    #[error("node {0} does not exist")]
-    UnknownNode(NodeId),
-    #[error("node {node} does not vote in sector {sector}")]
-    NotVoter { node: NodeId, sector: SectorId },
-    #[error("agent {0} does not exist")]
-    UnknownAgent(AgentId),
-    #[error("account {account} has node {node} already")]
-    NodeExists { account: AccountId, node: NodeId },
-    #[error("account {0} has no node yet; the first registration must bring one")]
-    NodeMissing(AccountId),
-    #[error("the transport key is registered already, by node {0}")]
-    TransportKeyTaken(NodeId),
-    #[error("the registration is not signed by the transport key it names; sign it with that key, for this account")]
-    TransportKeyUnproven,
-    #[error(
-        "the host would have {found} agents; until most voters of its sector have heard of it on {days} days it may have {limit}"
-    )]
-    UnprovenHost { found: u64, limit: u64, days: u32 },
-    #[error("sponsor {sponsor} has sponsored {limit} registrations in this minute, which is the most")]
-    SponsorLimit { sponsor: AccountId, limit: u64 },
-
-    // Governance.
-    #[error("parameter {parameter} would become {found}, {min} to {max} are allowed")]
-    ParameterBounds { parameter: Parameter, found: u64, min: u64, max: u64 },
-    #[error("parameter {0} is set twice")]
-    ParameterTwice(Parameter),
-    #[error("{open} proposals are open, at most {max} may be")]
-    TooManyProposals { open: u64, max: u64 },
-    #[error("proposal {0} does not exist")]
-    UnknownProposal(ProposalId),
-    #[error("proposal {proposal} takes no votes: {why}")]
-    NotVoting { proposal: ProposalId, why: String },
-    #[error("account {0} held nothing when voting opened")]
-    NoVotingPower(AccountId),
-    #[error("{found} operators signed, {threshold} are needed")]
-    NotEnoughOperators { found: u64, threshold: u64 },
-    #[error("{0} does not exist")]
-    UnknownScope(Scope),
-    #[error("{0} is not frozen")]
-    NotFrozen(Scope),
-
-    // Said of many kinds.
-    #[error("{what} {id} does not exist")]
-    Unknown { what: String, id: String },
-    #[error("{what} belongs to {owner}")]
-    NotOwner { what: String, owner: AccountId },
-    #[error("the {0} may not be the account itself")]
-    SelfReference(String),
-    #[error("{0} already")]
-    AlreadyDone(String),
-    #[error("there are {found} {what}, at most {max} may be")]
-    TooMany { what: String, found: u64, max: u64 },
-    #[error("account {account} is no {office} now")]
-    NotInOffice { office: Office, account: AccountId },
-    #[error("evidence proves nothing: {0}")]
-    BadEvidence(String),
-    #[error("{needed} bonded as {duty} are needed, {bonded} are")]
-    BondTooSmall { duty: StakeRole, needed: Uftns, bonded: Uftns },
-    #[error("{} of credits are needed, {} are held", CarbonMass(*needed_ug), CarbonMass(*held_ug))]
-    CreditsShort { needed_ug: u64, held_ug: u64 },
-    #[error("account {0} was not drawn for this dispute")]
-    NotDrawn(AccountId),
-    #[error("key {0} is not above the one before it; keys stand in ascending order, each once")]
-    KeyOrder(PublicKey),
-    #[error("{0} is no Ed25519 key")]
-    BadKey(PublicKey),
-    #[error("this may be done after {from}, the block's time is {time}")]
-    TooEarly { from: TimeMs, time: TimeMs },
-    #[error("{needed} units of quota are needed, {free} are free")]
-    QuotaShort { needed: u64, free: u64 },
-    #[error("no emergency lends quota to this task: {0}")]
-    NoEmergency(String),
-    #[error("listing {0} was found unsafe by reviewers and takes no orders")]
-    UnsafeListing(Hash),
-    #[error("{field} is {found}, the listing's seller has {expected}")]
-    ListingMismatch { field: String, found: String, expected: String },
-    #[error(
-        "a reserve of {needed} a part is needed for its charges, {reserved} is set aside; reserve at least {needed}"
-    )]
-    ReserveShort { needed: Uftns, reserved: Uftns },
-    #[error("account {account} was proven an offence and is locked out until {until}")]
-    Jailed { account: AccountId, until: TimeMs },
-    #[error("contributions of {0} are paid by the ledger itself for what it sees; nobody claims them")]
-    PaidByLedger(Contribution),
-    #[error("no validator could dial node {0}; open its port, and it tells the ledger by itself")]
-    NodeUnreachable(NodeId),
-    #[error("the title holds the control character U+{0:04X}; write it as one line of plain text")]
-    ControlInTitle(u32),
+    Charged {
+        /// The fee is higher than the transaction's fee limit.
+        14 "fee_limit" FeeLimit { fee: Uftns, limit: Uftns }
+            => "fee of {fee} exceeds the fee limit of {limit}; raise the limit or retry when fees are lower";
+        /// The payer cannot afford the fee.
+        15 "fee_unaffordable" FeeUnaffordable { fee: Uftns, balance: Uftns }
+            => "fee of {fee} exceeds the balance of {balance}; add funds to the paying account";
+        /// An operator has frozen the network, or the sector, cluster or agent involved.
+        16 "frozen" Frozen { scope: Scope, until: TimeMs }
+            => "{scope} is frozen until {until}; retry after the freeze ends";
+        /// A number, length or count is outside its allowed range.
+        17 "out_of_bounds" OutOfBounds { field: Field, found: u64, min: u64, max: u64 }
+            => "{field} is {found}, but must be {}", range(min, max);
+        /// An amount or price is zero.
+        18 "zero_amount" ZeroAmount
+            => "amount is zero; use at least 0.000001 FTNS";
+        /// A sum or product of amounts does not fit in 64 bits.
+        19 "amount_overflow" AmountOverflow
+            => "the total amount is too large to represent; use smaller amounts";
+        /// The account's available balance is too low.
+        20 "overdrawn" Overdrawn { needed: Uftns, balance: Uftns }
+            => "insufficient funds: {needed} required, {balance} available; add funds or lower the amount";
+        /// A deadline is in the past, or the operation arrived after it.
+        21 "deadline_passed" DeadlinePassed { deadline: TimeMs, time: TimeMs }
+            => "deadline {deadline} has passed; the block time is {time}";
+        /// A deadline is too far in the future.
+        22 "deadline_too_far" DeadlineTooFar { deadline: TimeMs, latest: TimeMs }
+            => "deadline {deadline} is too far in the future; choose {latest} or earlier";
+        /// The operation must name exactly one known capability.
+        23 "bad_capability" BadCapability { found: u64, known: u64 }
+            => "capability mask {found:#x} is invalid; set exactly one of the bits in {known:#x}";
+        /// The agent is not registered with the required capability.
+        24 "not_capable" NotCapable { agent: AgentId }
+            => "agent {agent} lacks the required capability; choose another agent";
+        /// No escrow has this id.
+        25 "unknown_escrow" UnknownEscrow(escrow: EscrowId)
+            => "escrow {escrow} does not exist; check the id";
+        /// The escrow has been paid out, refunded or cancelled.
+        26 "escrow_closed" EscrowClosed(escrow: EscrowId)
+            => "escrow {escrow} is closed; open a new escrow for further work";
+        /// Only the account that opened the escrow may do this.
+        27 "not_opener" NotOpener { opener: AccountId }
+            => "the escrow belongs to account {opener}; only that account can do this";
+        /// The receipt and the escrow name different tasks.
+        28 "wrong_task" WrongTask { found: Hash, expected: Hash }
+            => "the receipt is for task {found}, but the escrow is for task {expected}; submit the matching receipt";
+        /// The receipt and the escrow name different modules.
+        29 "wrong_module" WrongModule { found: Hash, expected: Hash }
+            => "the receipt is for module {found}, but the escrow is for module {expected}; \
+                submit the matching receipt";
+        /// The receipt names a part that the task does not have.
+        30 "unknown_part" UnknownPart { part: u32, parts: u32 }
+            => "part {part} does not exist; the task has {parts} parts, numbered from 0";
+        /// This part of the task has already been paid.
+        31 "part_released" PartReleased(part: u32)
+            => "part {part} was already paid; each part is paid once";
+        /// The receipt reports a non-zero exit code.
+        32 "task_failed" TaskFailed(exit_code: i32)
+            => "the task exited with code {exit_code}; only runs that exit with code 0 are paid";
+        /// The agent is registered on another node.
+        33 "wrong_host" WrongHost { agent: AgentId, host: NodeId, found: NodeId }
+            => "agent {agent} is hosted by node {host}, not by node {found}; check the agent id";
+        /// The receipt is not signed by the host's current key.
+        34 "bad_host_signature" BadHostSignature
+            => "the host's signature on the receipt is invalid; ask the host for a new receipt";
+        /// The receipt is not signed by the agent's current key.
+        35 "bad_agent_signature" BadAgentSignature
+            => "the agent's signature on the receipt is invalid; ask the host for a new receipt";
+        /// The receipt reports an implausibly low carbon intensity for the host's region.
+        36 "intensity_too_low" IntensityTooLow { found: u64, min: u64 }
+            => "grid carbon intensity of {found} mg/kWh is too low; the minimum for the host's region is {min} mg/kWh";
+        /// The receipt reports a higher renewable share than is attested for the host.
+        37 "renewable_not_attested" RenewableNotAttested { host: NodeId, found: u32, attested: u32 }
+            => "renewable share of {found} ppm exceeds the {attested} ppm attested for node {host}; \
+                have the higher share attested first";
+        /// The receipt's emissions are inconsistent with its energy, intensity and renewable share.
+        38 "carbon_mismatch" CarbonMismatch { found: u64, expected: u64 }
+            => "the receipt reports {} of CO2e, but its energy and intensity give {}; \
+                ask the host for a corrected receipt", CarbonMass(found), CarbonMass(expected);
+        /// No node has this id, or the node was not a validator in the given epoch.
+        39 "unknown_node" UnknownNode(node: NodeId)
+            => "node {node} was not found; check the node id";
+        /// Only a voter of a sector may submit its attestation.
+        40 "not_voter" NotVoter { node: NodeId, sector: SectorId }
+            => "node {node} is not a voter in sector {sector}; submit this from one of the sector's voters";
+        /// No agent has this id.
+        41 "unknown_agent" UnknownAgent(agent: AgentId)
+            => "agent {agent} does not exist; check the agent id";
+        /// An account can register only one node.
+        42 "node_exists" NodeExists { account: AccountId, node: NodeId }
+            => "account {account} already owns node {node}; use another account for a new node";
+        /// The operation requires an account that owns a node.
+        43 "node_missing" NodeMissing(account: AccountId)
+            => "account {account} has no node; register a node first";
+        /// Another node is registered with this transport key.
+        44 "transport_key_taken" TransportKeyTaken(node: NodeId)
+            => "the transport key is already registered to node {node}; generate a new key";
+        /// The registration does not prove possession of its transport key.
+        45 "transport_key_unproven" TransportKeyUnproven
+            => "the registration is not signed by its transport key; sign it with that key, for this account";
+        /// A new host may register only a few agents.
+        46 "unproven_host" UnprovenHost { found: u64, limit: u64, days: u32 }
+            => "the host would have {found} agents, but a new host is limited to {limit}; \
+                add more after most voters of its sector have seen it online on {days} days";
+        /// The sponsor has reached its rate limit for registrations.
+        47 "sponsor_limit" SponsorLimit { sponsor: AccountId, limit: u64 }
+            => "sponsor {sponsor} has reached its rate limit of {limit} registrations per minute; retry in a minute";
+        /// The proposed value is not allowed for the parameter.
+        48 "parameter_bounds" ParameterBounds { parameter: Parameter, found: u64, min: u64, max: u64 }
+            => "parameter {parameter} cannot be {found}; it must be {}", range(min, max);
+        /// The proposal sets a parameter more than once.
+        49 "parameter_twice" ParameterTwice(parameter: Parameter)
+            => "duplicate parameter {parameter}; set each parameter once";
+        /// The account or the network has too many open proposals.
+        50 "too_many_proposals" TooManyProposals { open: u64, max: u64 }
+            => "{open} proposals are open and the limit is {max}; wait until a vote ends";
+        /// No proposal has this id.
+        51 "unknown_proposal" UnknownProposal(proposal: ProposalId)
+            => "proposal {proposal} does not exist; check the id";
+        /// Voting starts in the block after the one that opened the proposal.
+        52 "voting_not_started" VotingNotStarted(proposal: ProposalId)
+            => "voting on proposal {proposal} starts in the next block; vote again";
+        /// The proposal's voting period is over.
+        53 "voting_ended" VotingEnded { proposal: ProposalId, at: TimeMs }
+            => "voting ended on proposal {proposal} at {at}; it accepts no more votes";
+        /// The account had no balance or stake when the proposal was opened.
+        54 "no_voting_power" NoVotingPower(account: AccountId)
+            => "account {account} has no voting power; only funds held when the proposal was opened count";
+        /// Too few operators signed a freeze or thaw.
+        55 "not_enough_operators" NotEnoughOperators { found: u64, threshold: u64 }
+            => "this command requires {threshold} operator signatures but has {found}; add the missing signatures";
+        /// The sector, cluster or agent does not exist.
+        56 "unknown_scope" UnknownScope(scope: Scope)
+            => "{scope} does not exist; check the id";
+        /// The scope to thaw is not frozen.
+        57 "not_frozen" NotFrozen(scope: Scope)
+            => "{scope} is not frozen; there is nothing to thaw";
+        /// The operation refers to a record that does not exist.
+        58 "unknown" Unknown(record: Missing)
+            => "{record}";
+        /// The record belongs to another account.
+        59 "not_owner" NotOwner { what: Owned, owner: AccountId }
+            => "{what} belongs to account {owner}; only that account can do this";
+        /// The operation needs two different accounts.
+        60 "self_reference" SelfReference(action: SelfAction)
+            => "an account cannot {action}; use a different account";
+        /// The operation is a duplicate, or the record is no longer in the required state.
+        61 "already_done" AlreadyDone(what: Done)
+            => "{what}";
+        /// A collection has reached its size limit.
+        62 "too_many" TooMany { what: Limit, found: u64, max: u64 }
+            => "{what} (count {found}, limit {max})";
+        /// The account does not hold the required role.
+        63 "missing_role" MissingRole { role: ElectedRole, account: AccountId }
+            => "account {account} does not hold the {role} role; a governance proposal can grant it";
+        /// The evidence does not prove an equivocation.
+        64 "bad_evidence" BadEvidence(flaw: EvidenceFlaw)
+            => "invalid evidence of equivocation: {flaw}";
+        /// The account has bonded too little stake for the role.
+        65 "bond_too_small" BondTooSmall { role: StakeRole, needed: Uftns, bonded: Uftns }
+            => "insufficient {role} stake: {needed} required, {bonded} bonded";
+        /// The account holds too few carbon credits.
+        66 "credits_short" CreditsShort { needed_ug: u64, held_ug: u64 }
+            => "insufficient carbon credits: {} required, {} available; lower the amount",
+               CarbonMass(needed_ug), CarbonMass(held_ug);
+        /// Only members of the dispute panel may rule on a claim.
+        67 "not_drawn" NotDrawn(account: AccountId)
+            => "account {account} is not on the panel for this dispute; only panel members can rule";
+        /// The keys of a key policy are not sorted, or a key appears twice.
+        68 "key_order" KeyOrder(key: PublicKey)
+            => "key {key} is out of order or duplicated; list each key once, in ascending order";
+        /// The bytes are not a valid Ed25519 public key.
+        69 "bad_key" BadKey(key: PublicKey)
+            => "{key} is not a valid Ed25519 public key; check it for typing errors";
+        /// The operation is not allowed yet.
+        70 "too_early" TooEarly { from: TimeMs, time: TimeMs }
+            => "too early: the block time is {time}; retry after {from}";
+        /// The account has too little unused quota.
+        71 "quota_short" QuotaShort { needed: u64, free: u64 }
+            => "insufficient quota: {needed} units required, {free} available; \
+                ask for fewer units or acquire more quota";
+        /// The task is not eligible for emergency quota.
+        72 "no_emergency" NoEmergency(why: Ineligible)
+            => "the task cannot draw emergency quota: {why}";
+        /// Reviewers have marked the listing as unsafe.
+        73 "unsafe_listing" UnsafeListing(listing: Hash)
+            => "reviewers marked listing {listing} as unsafe, so it accepts no orders; choose another listing";
+        /// A listing contradicts the seller's node, or an order or receipt contradicts the listing.
+        74 "listing_mismatch" ListingMismatch(mismatch: Mismatch)
+            => "{mismatch}";
+        /// The escrow's reserve does not cover the charges for one part.
+        75 "reserve_short" ReserveShort { needed: Uftns, reserved: Uftns }
+            => "the reserve of {reserved} per part does not cover its charges; reserve at least {needed}";
+        /// The account is jailed for a proven offence.
+        76 "jailed" Jailed { account: AccountId, until: TimeMs }
+            => "account {account} is jailed for a proven offence until {until}; retry after that time";
+        /// This kind of contribution is rewarded automatically and cannot be claimed.
+        77 "paid_by_ledger" PaidByLedger(kind: Contribution)
+            => "{kind} contributions are paid automatically; there is no need to claim them";
+        /// A validator must accept incoming connections.
+        78 "node_unreachable" NodeUnreachable(node: NodeId)
+            => "no validator could connect to node {node}; \
+                open its port, and the node will update the ledger automatically";
+        /// The proposal's title contains a control character.
+        79 "control_in_title" ControlInTitle(character: u32)
+            => "the title contains the control character U+{character:04X}; use one line of plain text";
+        /// The revealed bid differs from the sealed bid.
+        80 "bid_mismatch" BidMismatch { found: Hash, expected: Hash }
+            => "the revealed bid hashes to {found}, but the sealed bid is {expected}; \
+                reveal the price, carbon and salt that were sealed";
+    }
 }
 
-/// What a rejection does to the block and to the account.
+/// The consequence of a rejection for the block and for the sender's account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Severity {
-    /// The block that holds it is void.
+    /// The transaction is not validly signed for this chain. A block that contains it is invalid.
     Void,
-    /// Neither nonce nor fee is taken.
+    /// The ledger neither consumes the nonce nor charges the fee. Otherwise anyone could replay a transaction to drain
+    /// the sender's account.
     Uncharged,
-    /// Nonce and fee are taken.
+    /// The ledger consumes the nonce and charges the fee, and changes nothing else.
     Charged,
 }
 
-impl Rejection {
-    /// What it does to the block and to the account.
-    #[must_use]
-    pub const fn severity(&self) -> Severity {
-        match self {
-            Self::WrongChain { .. }
-            | Self::TooLarge { .. }
-            | Self::TooManySignatures { .. }
-            | Self::SignatureOrder(_)
-            | Self::UnknownPolicy(_)
-            | Self::StrangerKey { .. }
-            | Self::BelowThreshold { .. }
-            | Self::SponsorNotAllowed(_)
-            | Self::BadSignature(_) => Severity::Void,
-            Self::Expired { .. }
-            | Self::UnknownAccount(_)
-            | Self::UnknownSponsor(_)
-            | Self::Replayed { .. }
-            | Self::NonceAhead { .. } => Severity::Uncharged,
-            _ => Severity::Charged,
-        }
-    }
+/// One entry of the error reference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ErrorCode {
+    /// The stable name that [`Rejection::code`] returns.
+    pub code: &'static str,
+    /// The first byte of the rejection's encoding.
+    pub tag: u8,
+    /// The consequence for the block and for the sender's account.
+    pub severity: Severity,
+    /// A one-sentence description of the condition that causes this error.
+    pub description: &'static str,
+}
 
-    /// Whether it may pass later as it is: its nonce is ahead, its account is still to be created, or a freeze holds it up.
+/// Lists every rejection's error code with its description, grouped by severity.
+#[must_use]
+pub const fn codes() -> &'static [ErrorCode] {
+    CODES
+}
+
+impl std::error::Error for Rejection {}
+
+impl Rejection {
+    /// Returns whether the same transaction may be accepted later. This is the case if its nonce is too high, its
+    /// sender or sponsor does not exist yet, or a freeze blocks it.
     #[must_use]
     pub const fn is_premature(&self) -> bool {
         matches!(
@@ -238,16 +332,26 @@ impl Rejection {
     }
 }
 
-/// Refuses a length or number outside its bounds.
-pub(crate) fn within(field: &str, found: u64, min: u64, max: u64) -> Result<(), Rejection> {
+/// Formats an inclusive range for error messages, such as "at most 5".
+fn range(min: u64, max: u64) -> String {
+    match (min, max) {
+        _ if min == max => format!("exactly {min}"),
+        (0, _) => format!("at most {max}"),
+        (_, u64::MAX) => format!("at least {min}"),
+        _ => format!("between {min} and {max}"),
+    }
+}
+
+/// Rejects a number, length or count outside `min..=max`.
+pub(crate) const fn within(field: Field, found: u64, min: u64, max: u64) -> Result<(), Rejection> {
     if found < min || found > max {
-        return Err(Rejection::OutOfBounds { field: field.into(), found, min, max });
+        return Err(Rejection::OutOfBounds { field, found, min, max });
     }
     Ok(())
 }
 
 impl Capabilities {
-    /// Refuses anything but one of those that have a name.
+    /// Rejects the set unless it contains exactly one known capability.
     pub(crate) fn must_be_one(self) -> Result<(), Rejection> {
         if self.each().count() == 1 && self.is_known() {
             return Ok(());

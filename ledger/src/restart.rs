@@ -1,4 +1,5 @@
-//! What an order of the operators changes in the state: who validates, and in which round. Nothing else.
+//! State changes for a restart command from the operators. A restart changes only the validator set, the epoch and the
+//! round.
 
 use crate::codec::encode;
 use crate::finality::ValidatorSet;
@@ -8,11 +9,11 @@ use crate::smt;
 use crate::state::{ChangeSet, StateError, StateRead, keyspace};
 use crate::types::{Epoch, Round};
 
-/// The changes after which the next block is of `epoch` and `round` and voted on by `validators`. The tip stays the same block; its
-/// state root becomes that of the changed state, which the next block names as the one it is made on.
+/// Returns the state changes for a restart with the given validators, epoch and round. The tip stays at the same block,
+/// but its state root is updated. The next block uses that root as its parent state root.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn restart(
     state: &dyn StateRead,
     epoch: Epoch,
@@ -20,7 +21,7 @@ pub fn restart(
     validators: &ValidatorSet,
 ) -> Result<ChangeSet, StateError> {
     let mut changes = ChangeSet::new();
-    // A change by vote that was under way is overtaken by what the operators order.
+    // A restart cancels any validator-set change that was approved by vote but is still pending.
     if state.get(keyspace::NEXT_VALIDATORS)?.is_some() {
         changes.insert(keyspace::NEXT_VALIDATORS.to_vec(), None);
     }

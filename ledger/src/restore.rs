@@ -1,4 +1,5 @@
-//! State from somebody else's snapshot: what can be recomputed is, so that only the two certified roots need trust.
+//! Restores state from an untrusted snapshot. Derived data is recomputed, so only the certified state root and block
+//! history root need to be trusted.
 
 use crate::codec::{decode, encode};
 use crate::finality::Header;
@@ -8,33 +9,35 @@ use crate::smt;
 use crate::state::{ChangeSet, Entry, MemoryState, StateError, keyspace};
 use crate::types::Hash;
 
-/// Bytes of the stored peaks, at most: 64 mountains.
+/// Maximum size of the stored MMR peaks, in bytes. Enough for 64 peaks.
 const PEAKS_BYTES_MAX: usize = 4_096;
 
-/// State rebuilt from the entries of a snapshot, with the roots it really has.
+/// A state rebuilt from a snapshot, with its recomputed roots.
 #[derive(Debug, Clone)]
 pub struct Restored {
-    /// Everything there is to write, tree nodes and tip included.
+    /// All entries to write, including the tree nodes and the tip.
     pub changes: ChangeSet,
-    /// To be compared with the certified one.
+    /// The recomputed state root. The caller must compare it with the certified one.
     pub state_root: Hash,
-    /// To be compared with the certified one.
+    /// The recomputed block MMR root. The caller must compare it with the certified one.
     pub blocks_root: Hash,
 }
 
-/// Whether an entry of the state belongs in a snapshot: what is committed to, and the range of blocks. All else is made anew.
+/// Returns whether an entry belongs in a snapshot. A snapshot contains the records under the state root and the block
+/// history (MMR). Everything else is rebuilt.
 #[must_use]
-pub fn travels(key: &[u8]) -> bool {
+pub fn belongs_in_snapshot(key: &[u8]) -> bool {
     let domain = key.first();
     domain.is_some_and(|domain| *domain == keyspace::BLOCKS || keyspace::COMMITTED.contains(domain))
         || key == keyspace::BLOCK_PEAKS
 }
 
-/// Rebuilds state after the block of `header` from the entries a peer sent. Its tree nodes and its tip are not taken
-/// over but made anew. Inner nodes of the block range are taken: a wrong one spoils only proofs, which are checked.
+/// Rebuilds the state from a peer's snapshot entries. `header` is the snapshot's last block. The state tree and the tip
+/// are recomputed. Inner MMR nodes are copied without verification, because a wrong node can only produce invalid
+/// proofs.
 ///
 /// # Errors
-/// Entries that do not hang together.
+/// Fails if the entries are inconsistent.
 pub fn restore(entries: impl IntoIterator<Item = Entry>, header: &Header) -> Result<Restored, StateError> {
     let (mut changes, mut peaks) = (ChangeSet::new(), Peaks::default());
     let mut range = ChangeSet::new();

@@ -1,4 +1,4 @@
-//! What is signed: a hash under a domain of its own that names chain and genesis.
+//! Domain-separated signing hashes, bound to a chain id and genesis hash.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,7 +8,7 @@ use crate::codec::encode;
 use crate::keys::{PublicKey, Signature};
 use crate::types::{ChainId, Hash};
 
-/// The chain a signature is meant for.
+/// Identifies the chain that a signature is valid for.
 #[derive(
     Debug,
     Clone,
@@ -26,11 +26,11 @@ use crate::types::{ChainId, Hash};
 )]
 pub struct ChainContext {
     pub chain: ChainId,
-    /// Hash of its genesis: chains that share a name still differ here.
+    /// The genesis hash. Distinguishes chains that have the same name.
     pub genesis: Hash,
 }
 
-/// Purposes of signatures; a signature made for one is void for every other.
+/// Signature domains. A signature for one domain is invalid in all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Domain {
@@ -52,7 +52,7 @@ pub enum Domain {
 }
 
 impl Domain {
-    /// The BLAKE3 key derivation context. Never edited: a change of meaning is a new version.
+    /// Returns the BLAKE3 key derivation context. Never edit these strings; a change of meaning needs a new version.
     #[must_use]
     pub const fn context(self) -> &'static str {
         match self {
@@ -75,16 +75,16 @@ impl Domain {
     }
 }
 
-/// The hash that is signed for these canonical bytes.
+/// Returns the hash to sign for the given canonical encoding.
 #[must_use]
 pub fn signing_hash(domain: Domain, context: &ChainContext, canonical: &[u8]) -> Hash {
     Hash::derive(domain.context(), &[&encode(context), canonical])
 }
 
-/// A signature with the key it is to be checked by.
+/// A signature and the public key that verifies it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct KeyedSignature {
     pub key: PublicKey,
-    /// Over [`Transaction::signing_hash`](crate::transaction::Transaction::signing_hash).
+    /// Signature over [`Transaction::signing_hash`](crate::transaction::Transaction::signing_hash).
     pub signature: Signature,
 }

@@ -1,4 +1,5 @@
-//! The light client's second half: what a key holds in a certified state, or that it holds nothing, checked offline.
+//! State receipts. They let a light client verify offline that a key has a given value, or is absent, in a certified
+//! state.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -13,64 +14,63 @@ use crate::smt::{ProofError, StateProof};
 use crate::state::{StateError, StateRead, decode_record, keyspace};
 use crate::types::AccountId;
 
-/// Bytes of a key that is asked for, at most: no record's key is longer.
+/// Maximum length of a requested key, in bytes. No record has a longer key.
 pub const MAX_KEY_BYTES: usize = 512;
 
-/// Proof of the value of one key after one block, or of its absence.
+/// Proof of a key's value, or of its absence, after a final block.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct StateReceipt {
-    /// The key: an account's, or any other of the committed state.
+    /// The storage key of an account or of any other record under the state root.
     #[serde(with = "crate::types::hex_bytes")]
     #[schemars(with = "String")]
     pub key: Vec<u8>,
-    /// What it holds; nothing when it is absent.
+    /// The value, or `None` if the key is absent.
     #[serde(with = "value_hex")]
     #[schemars(with = "Option<String>")]
     pub value: Option<Vec<u8>>,
-    /// From the key to the state root of the commitment.
+    /// Merkle proof from the key to the commitment's state root.
     pub state_proof: StateProof,
-    /// That this root is the one after a final block.
+    /// Proof that this state root results from a final block.
     #[serde(flatten)]
     pub finality: FinalityProof,
 }
 
-/// Why a state receipt proves nothing.
+/// The reason a state receipt is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateReceiptError {
-    /// The block.
-    #[error("its block is not proven to be final")]
+    /// The finality proof is invalid.
+    #[error("the block is not proven to be final")]
     NotFinal(#[from] FinalityProofError),
-    /// The key.
-    #[error("its value is not proven to be in the certified state")]
+    /// The state proof is invalid.
+    #[error("the value is not proven to be in the certified state")]
     NotInState(#[from] ProofError),
-    /// The value is proven, and this program cannot read it.
-    #[error("the proven value is no account that this version can read")]
+    /// The value is proven, but this build cannot decode it as an account.
+    #[error("this version cannot decode the proven value as an account")]
     NoAccount(#[source] StateError),
 }
 
-/// Why none was made.
+/// The reason a state receipt cannot be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProveError {
-    /// A key outside the commitment.
+    /// The state root does not cover this key.
     #[error(
-        "key {0} is not in the committed state: its first byte has to be one of a, c, e, g, t, and it has at most {MAX_KEY_BYTES} bytes"
+        "key {0} is not in the committed state: its first byte must be one of a, c, e, g, t, and it must be \
+         at most {MAX_KEY_BYTES} bytes"
     )]
     NoDomain(String),
-    /// An order of the operators changed the state after the last block.
-    #[error(
-        "the state after the last block was changed by an order of the operators and is certified with the next block"
-    )]
+    /// A restart command changed the state after the last block.
+    #[error("an operator restart changed the state after the last block; retry once the next block has certified it")]
     NotCertified,
-    /// State that cannot be read.
+    /// The state cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
 }
 
 impl StateReceipt {
-    /// Proves a key in this state, which has to be the one that `finality` is about.
+    /// Builds a receipt for a key. `finality` must certify this state.
     ///
     /// # Errors
-    /// [`ProveError`].
+    /// Returns a [`ProveError`] if the state root does not cover the key, or if the state is uncertified or unreadable.
     pub fn build(state: &dyn StateRead, key: &[u8], finality: FinalityProof) -> Result<Self, ProveError> {
         let is_committed = key.first().is_some_and(|domain| keyspace::COMMITTED.contains(domain));
         if !is_committed || key.len() > MAX_KEY_BYTES {
@@ -85,10 +85,10 @@ impl StateReceipt {
         Ok(Self { key: key.to_vec(), value, state_proof, finality })
     }
 
-    /// The light client: with nothing but the genesis, the proven value, or nothing where absence is proven.
+    /// Verifies the receipt against the genesis. Returns the proven value, or `None` if the key is proven absent.
     ///
     /// # Errors
-    /// The first thing that does not fit.
+    /// Returns the first check that fails.
     pub fn verify(&self, genesis: &Genesis) -> Result<Option<&[u8]>, StateReceiptError> {
         self.finality.verify(genesis)?;
         let (root, value) = (&self.finality.commitment.state_root, self.value.as_deref());
@@ -96,7 +96,7 @@ impl StateReceipt {
         Ok(value)
     }
 
-    /// The account that its key names, if it is one's.
+    /// Returns the account id if the key is an account key.
     #[must_use]
     pub fn account_id(&self) -> Option<AccountId> {
         let (domain, id) = self.key.split_first()?;
@@ -104,17 +104,18 @@ impl StateReceipt {
         id.try_into().ok().map(AccountId)
     }
 
-    /// As [`Self::verify`], for the key of an account: what the account owns, nothing where it is proven not to exist.
+    /// Like [`Self::verify`], but decodes the value as an account. Returns `None` if the account is proven not to
+    /// exist.
     ///
     /// # Errors
-    /// The first thing that does not fit.
+    /// Returns the first check that fails.
     pub fn verify_account(&self, genesis: &Genesis) -> Result<Option<Account>, StateReceiptError> {
         let Some(bytes) = self.verify(genesis)? else { return Ok(None) };
         decode_record(&self.key, bytes).map(Some).map_err(StateReceiptError::NoAccount)
     }
 }
 
-/// A value as hexadecimal text, `null` where there is none.
+/// Serialises an optional value as hexadecimal text or `null`.
 mod value_hex {
     use serde::{Deserialize, Deserializer, Serializer};
 

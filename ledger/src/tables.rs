@@ -1,5 +1,6 @@
-//! Public data as genesis tables: carbon intensities, the access list, the vulnerable list. What a chain's genesis holds decides;
-//! these only fill it. Sources, licences and how the files were made: `data/README.md`.
+//! Public data sets for building a genesis: carbon intensities, the access list and the vulnerable list. A running
+//! chain uses only the tables in its genesis. See `data/README.md` for sources, licences and how the files were
+//! generated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -10,56 +11,59 @@ use crate::types::Region;
 const INTENSITIES: &str = include_str!("../data/carbon_intensity.csv");
 const COUNTRIES: &str = include_str!("../data/countries.csv");
 
-/// From this ND-GAIN vulnerability on (0 to 1, here parts per million) a country is in the vulnerable list.
+/// Minimum ND-GAIN vulnerability for the vulnerable list. The index runs from 0 to 1, here in parts per million.
 pub const VULNERABLE_FROM_PPM: u32 = 500_000;
-/// So many of three signs put a country that is not of high income in the access list.
-pub const ACCESS_SIGNS: usize = 2;
+/// Number of criteria that a country must meet to be in the access list. See [`Country::has_access`] for the three
+/// criteria.
+pub const MIN_ACCESS_CRITERIA: usize = 2;
 
-/// A line that cannot be read.
+/// Error parsing a line of a data table.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{table}, line {line}: `{text}` is not {form}")]
 pub struct TableError {
     pub table: &'static str,
-    /// Its line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What stands there.
+    /// The line's text.
     pub text: String,
-    /// What should.
+    /// The expected format.
     pub form: &'static str,
 }
 
-/// What is known of a country.
+/// Classification data for one country.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Country {
     pub region: Region,
-    /// A state of its own.
+    /// Whether it is an independent state.
     pub independent: bool,
-    /// Among the least developed countries of the United Nations.
+    /// Whether the UN lists it as a least developed country.
     pub least_developed: bool,
-    /// Among their small island developing states.
+    /// Whether the UN lists it as a small island developing state.
     pub small_island: bool,
-    /// "Developing" in their last list of regions (2020).
+    /// Whether the UN's last regional classification (2020) lists it as developing.
     pub developing: bool,
-    /// World Bank income group: HIC, UMC, LMC, LIC; empty where unclassified.
+    /// World Bank income group: HIC, UMC, LMC or LIC. Empty if unclassified.
     pub income: String,
-    /// In the Group of 77 (2020).
+    /// Whether it is in the Group of 77 (2020).
     pub g77: bool,
     /// ND-GAIN vulnerability, parts per million.
     pub vulnerability_ppm: Option<u32>,
 }
 
 impl Country {
-    /// The rule of the access list: least developed; or not of high income and at least [`ACCESS_SIGNS`] of: in the Group of 77,
-    /// developing by the United Nations, of low or middle income.
+    /// Returns whether the country belongs in the access list. All least developed countries qualify. Any other country
+    /// qualifies if it is not high-income and meets at least [`MIN_ACCESS_CRITERIA`] of these criteria: Group of 77 member,
+    /// classed as developing by the UN, low or middle income.
     #[must_use]
     pub fn has_access(&self) -> bool {
         let middle_or_low = ["LIC", "LMC", "UMC"].contains(&self.income.as_str());
         let signs = [self.g77, self.developing, middle_or_low].into_iter().filter(|sign| *sign).count();
-        self.least_developed || (self.income != "HIC" && signs >= ACCESS_SIGNS)
+        self.least_developed || (self.income != "HIC" && signs >= MIN_ACCESS_CRITERIA)
     }
 
-    /// The rule of the vulnerable list: vulnerability from [`VULNERABLE_FROM_PPM`] on, or an independent small island state that
-    /// is not of high income (the index lacks the smallest).
+    /// Returns whether the country belongs in the vulnerable list. It qualifies if its vulnerability is at least
+    /// [`VULNERABLE_FROM_PPM`]. Independent small island states also qualify unless they are high-income, because the
+    /// index omits the smallest states.
     #[must_use]
     pub fn is_vulnerable(&self) -> bool {
         self.vulnerability_ppm.is_some_and(|ppm| ppm >= VULNERABLE_FROM_PPM)
@@ -67,10 +71,10 @@ impl Country {
     }
 }
 
-/// The tables of a genesis. A country without an intensity gets the plain mean of those that have one.
+/// Builds the regional tables for a genesis. The default intensity is the unweighted mean of all known countries.
 ///
 /// # Errors
-/// A damaged file.
+/// Fails if a bundled file is malformed.
 pub fn regions() -> Result<Regions, TableError> {
     let mut intensities = BTreeMap::new();
     let form = "COUNTRY,MG_PER_KWH,YEAR";
@@ -92,10 +96,10 @@ pub fn regions() -> Result<Regions, TableError> {
     })
 }
 
-/// Every country of ISO 3166-1.
+/// Returns all ISO 3166-1 countries.
 ///
 /// # Errors
-/// A damaged file.
+/// Fails if the bundled file is malformed.
 pub fn countries() -> Result<Vec<Country>, TableError> {
     let form = "COUNTRY,INDEPENDENT,LDC,SIDS,DEVELOPING,INCOME,G77,VULNERABILITY_PPM";
     let mut countries = Vec::new();
@@ -117,7 +121,7 @@ pub fn countries() -> Result<Vec<Country>, TableError> {
     Ok(countries)
 }
 
-/// Where the genesis tables come from.
+/// Returns the sources of the genesis tables.
 fn sources() -> Vec<TableSource> {
     let source = |table: &str, source: &str, licence: &str| TableSource {
         table: table.into(),
@@ -143,7 +147,7 @@ fn sources() -> Vec<TableSource> {
     ]
 }
 
-/// A line of a table, for telling what is wrong with it.
+/// A table line, with the context needed for error messages.
 struct Line {
     table: &'static str,
     number: usize,
@@ -166,7 +170,7 @@ impl Line {
     }
 }
 
-/// The lines below the title, in fields.
+/// Splits each line after the header into fields.
 fn rows<const N: usize>(
     table: &'static str,
     text: &'static str,

@@ -1,4 +1,4 @@
-//! The envelope every operation travels in.
+//! Transactions: the signed envelope around an operation.
 
 use blake3::hazmat::hash_derive_key_context;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -14,65 +14,66 @@ use crate::types::{AccountId, ChainId, Hash, HashContext, PurposeHasher, TimeMs,
 
 static ID: HashContext = HashContext::new(|| hash_derive_key_context("mesh30k transaction id v1"));
 static LEAF: HashContext = HashContext::new(|| hash_derive_key_context("mesh30k transaction leaf v2"));
-/// As [`crate::signing::signing_hash`] for its domain.
+/// Precomputed context for [`crate::signing::signing_hash`] in the transaction domain.
 static MESSAGE: HashContext = HashContext::new(|| hash_derive_key_context(Domain::Transaction.context()));
 
-/// Bytes of one encoded signed transaction, at most.
+/// Maximum size of an encoded signed transaction, in bytes.
 pub const MAX_TRANSACTION_BYTES: usize = 128 * 1_024;
-/// Weight of one, at most: that of a full batch of registrations or payments.
+/// Maximum weight of a transaction. Enough for a full batch of registrations or payments.
 pub const MAX_TRANSACTION_WEIGHT: u64 = 8_000;
-/// Signatures of one list, at most: a full policy and full operators.
+/// Maximum number of signatures in one list: a full key policy plus all operators.
 pub const MAX_SIGNATURES: usize = 32;
 
-/// Hashes of a signed transaction, for whoever needs more than one of them.
+/// The hashes of a signed transaction, computed together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Digests {
-    /// Length of the canonical bytes.
+    /// Length of the canonical encoding.
     pub bytes: usize,
     pub id: TxId,
-    /// What is signed.
+    /// The signing hash.
     pub message: Hash,
-    /// What stands for it in its block.
+    /// The leaf hash in the block's transaction tree.
     pub leaf: Hash,
 }
 
-/// What an account asks for.
+/// An unsigned transaction: an account's request to execute one operation.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Transaction {
-    /// The chain it is meant for.
+    /// The target chain.
     pub chain: ChainId,
     /// Hash of that chain's genesis.
     pub genesis: Hash,
-    /// Who asks.
+    /// The sender.
     pub account: AccountId,
-    /// The account's next number, from 0; each is used once, in order.
+    /// The sender's sequence number, starting at 0. Nonces are consumed in order, and each only once.
     pub nonce: u64,
-    /// Never executed in a block later than this.
+    /// Expiry time. A block with a later time cannot execute the transaction.
     pub valid_until: TimeMs,
-    /// The most it may cost.
+    /// The maximum fee.
     pub fee_limit: Uftns,
-    /// Who pays the fee instead, and signs too; only for [`Operation::RegisterHost`].
+    /// An account that pays the fee and also signs. Allowed only for [`Operation::RegisterHost`] and
+    /// [`Operation::ChangeAddresses`].
     pub sponsor: Option<AccountId>,
-    /// What is asked for.
+    /// The operation to execute.
     pub op: Operation,
 }
 
 /// A transaction with its signatures.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedTransaction {
-    /// What is asked for.
+    /// The unsigned transaction.
     pub tx: Transaction,
-    /// Of the account's keys (and of operators, for what needs them), in strictly ascending order of key.
+    /// Signatures by the account's keys, and by operators if the operation needs them, in strictly ascending key order.
     pub signatures: Vec<KeyedSignature>,
-    /// Of the sponsor's keys, likewise.
+    /// Signatures by the sponsor's keys, in strictly ascending key order.
     pub sponsor_signatures: Vec<KeyedSignature>,
-    /// The account's first policy, the first time an account of several keys signs. An account of one key needs none:
-    /// its identifier follows from the key that signed.
+    /// The initial key policy, required in a multisig account's first transaction. A single-key account needs none,
+    /// because its id is derived from the signing key.
     pub policy: Option<KeyPolicy>,
 }
 
 impl Transaction {
-    /// A transaction of this chain without sponsor.
+    /// Creates an unsponsored transaction for this chain.
     #[must_use]
     pub const fn new(
         context: &ChainContext,
@@ -94,30 +95,31 @@ impl Transaction {
         }
     }
 
-    /// The chain it is meant for.
+    /// Returns the context of the target chain.
     #[must_use]
     pub const fn context(&self) -> ChainContext {
         ChainContext { chain: self.chain, genesis: self.genesis }
     }
 
-    /// The accounts it names as payer, sponsor or receiver; one may come more than once.
+    /// Returns the sender, the sponsor and the recipients. May contain duplicates.
     pub fn accounts(&self) -> impl Iterator<Item = AccountId> {
         std::iter::once(self.account).chain(self.sponsor).chain(self.op.receivers())
     }
 
-    /// Its name: signatures do not change it.
+    /// Returns the transaction id, which does not depend on the signatures.
     #[must_use]
     pub fn id(&self) -> TxId {
         ID.hasher().hash(&[&encode(self)])
     }
 
-    /// What is signed, by the account, by operators and by the sponsor alike: the name, for this purpose and chain.
+    /// Returns the hash to be signed by the account, any operators and the sponsor. It combines the transaction id with
+    /// the signature domain and the chain context.
     #[must_use]
     pub fn signing_hash(&self) -> Hash {
         MESSAGE.hasher().hash(&[&encode(&self.context()), self.id().as_bytes()])
     }
 
-    /// Signs with these keys.
+    /// Signs the transaction with these keys.
     #[must_use]
     pub fn sign(self, keys: &[&SecretKey]) -> SignedTransaction {
         let mut signed =
@@ -128,81 +130,81 @@ impl Transaction {
         signed
     }
 
-    /// Work it causes, in units the base fee is multiplied by.
+    /// Returns the transaction's weight. The fee is the weight times the base fee.
     #[must_use]
     pub fn weight(&self) -> u64 {
         BASE_WEIGHT.saturating_add(self.op.weight())
     }
 
-    /// What it costs at this base fee.
+    /// Returns the fee at this base fee.
     #[must_use]
     pub fn fee(&self, base_fee: Uftns) -> Uftns {
         Uftns(self.weight().saturating_mul(base_fee.0))
     }
 }
 
-/// Weight of the envelope: signature, nonce, fee.
+/// Fixed weight of every transaction, for checking the signature and nonce and charging the fee.
 const BASE_WEIGHT: u64 = 10;
 
 impl SignedTransaction {
-    /// Adds a signature of the account's keys or of an operator.
+    /// Adds a signature by an account key or an operator key.
     pub fn add_signature(&mut self, key: &SecretKey) {
         let message = self.tx.signing_hash();
         insert(&mut self.signatures, key, &message);
     }
 
-    /// Adds a signature of the sponsor named in the transaction.
+    /// Adds a signature by one of the sponsor's keys.
     pub fn add_sponsor_signature(&mut self, key: &SecretKey) {
         let message = self.tx.signing_hash();
         insert(&mut self.sponsor_signatures, key, &message);
     }
 
-    /// All signatures, the sponsor's last.
+    /// Iterates over all signatures, with the sponsor's last.
     pub(crate) fn keyed(&self) -> impl Iterator<Item = &KeyedSignature> {
         self.signatures.iter().chain(&self.sponsor_signatures)
     }
 
-    /// Reveals the first policy of an account of several keys.
+    /// Attaches the initial key policy of a multisig account.
     #[must_use]
     pub fn with_policy(mut self, policy: KeyPolicy) -> Self {
         self.policy = Some(policy);
         self
     }
 
-    /// Its name.
+    /// Returns the transaction id.
     #[must_use]
     pub fn id(&self) -> TxId {
         self.tx.id()
     }
 
-    /// Canonical bytes.
+    /// Returns the canonical encoding.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// Reads canonical bytes.
+    /// Decodes a canonical encoding.
     ///
     /// # Errors
-    /// Anything but one canonical signed transaction of at most [`MAX_TRANSACTION_BYTES`].
+    /// Fails unless `bytes` is exactly one canonical signed transaction of at most [`MAX_TRANSACTION_BYTES`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
         decode(bytes, MAX_TRANSACTION_BYTES)
     }
 
-    /// The leaf that stands for it in the transaction root of its block; binds the signatures too.
+    /// Returns the leaf hash in the block's transaction tree. Unlike the id, it covers the signatures.
     #[must_use]
     pub fn leaf(&self) -> Hash {
         self.digests().leaf
     }
 
-    /// Everything that is a hash of its bytes, which are written once.
+    /// Computes all hashes, encoding the transaction only once.
     #[must_use]
     pub fn digests(&self) -> Digests {
         Digester::new().digests(self)
     }
 }
 
-/// Makes the digests of many transactions: what it works with is there once.
+/// Computes the digests of many transactions, reusing its buffer and hashers.
 pub(crate) struct Digester {
     bytes: Vec<u8>,
     id: PurposeHasher,
@@ -225,7 +227,7 @@ impl Digester {
     }
 }
 
-/// The canonical bytes of a value, in a buffer used again and again.
+/// Encodes a value into a reusable buffer.
 fn written<'a, T: BorshSerialize>(value: &T, bytes: &'a mut Vec<u8>) -> &'a [u8] {
     bytes.clear();
     encode_into(value, bytes);

@@ -1,24 +1,23 @@
-//! What the network reports, on its way to whom it concerns.
+//! Dispatches network events and gossip messages to the services that handle them.
 
 use std::sync::{Arc, OnceLock};
 
+use mesh30k_chain::base_services::BaseServices;
+use mesh30k_chain::{Announcer, LedgerHandle};
 use mesh30k_ledger::types::NodeId;
-use mesh30k_ledger_service::foundation::Foundation;
-use mesh30k_ledger_service::{Announcer, LedgerHandle};
-use mesh30k_p2p::{Control, Event, Events, Verdict};
-use mesh30k_runtime::supervise::spawn_vital;
+use mesh30k_membership::mesh::MeshService;
+use mesh30k_p2p::{Control, Event, Events, ValidationResult};
+use mesh30k_runtime::supervise::spawn_critical;
 use mesh30k_runtime::{access, lanes};
 
-use crate::mesh::MeshService;
-
-/// Starts taking it. The mesh comes later: what is for it before that is not passed on.
-pub(crate) fn serve(foundation: &mut Foundation, mesh: &Arc<OnceLock<MeshService>>) {
-    let Some(events) = foundation.events.take() else { return };
-    let (announcer, ledger) = (foundation.announcer.clone(), foundation.ledger.clone());
-    spawn_vital("gossip", dispatch(events, announcer, ledger, Arc::clone(mesh), foundation.control.clone()));
+/// Starts the dispatcher. Messages for the mesh service are ignored until `mesh` is set.
+pub(crate) fn serve(base: &mut BaseServices, mesh: &Arc<OnceLock<MeshService>>) {
+    let Some(events) = base.events.take() else { return };
+    let (announcer, ledger) = (base.announcer.clone(), base.ledger.clone());
+    spawn_critical("gossip", dispatch(events, announcer, ledger, Arc::clone(mesh), base.control.clone()));
 }
 
-/// Takes what the network reports until it closes: gossip goes to whom its topic belongs.
+/// Handles network events until the network shuts down, routing gossip by topic.
 async fn dispatch(
     mut events: Events,
     announcer: Announcer,
@@ -31,23 +30,24 @@ async fn dispatch(
             Event::Gossip { topic, from, token, .. }
                 if topic != lanes::TOPIC_EVIDENCE && control.admit(from, &access::of_topic(&topic).quota).is_err() =>
             {
-                let _ = control.validate(token, Verdict::Ignore);
+                let _ = control.validate(token, ValidationResult::Ignore);
             }
             Event::Gossip { topic, from, data, token } if topic == lanes::TOPIC_BLOCK => {
                 let node = ledger.roster().node_of(&from).unwrap_or(NodeId(0));
                 let verdict = announcer.on_announcement(node, &data);
-                // Too late is no harm: the message was ignored meanwhile.
+                // An error means that validation took too long and gossip has already dropped the message, so ignore
+                // it.
                 let _ = control.validate(token, verdict);
             }
             Event::Gossip { topic, from, data, token } if topic == lanes::TOPIC_EVIDENCE => {
-                // What is new is written before it is passed on.
+                // Persist new evidence before relaying it.
                 let verdict = tokio::task::block_in_place(|| ledger.on_evidence(from, &data));
                 let _ = control.validate(token, verdict);
             }
             Event::Gossip { topic, from, data, token } => {
                 let taken = mesh.get().is_some_and(|mesh| mesh.on_gossip(&topic, from, &data, token));
                 if !taken {
-                    let _ = control.validate(token, Verdict::Ignore);
+                    let _ = control.validate(token, ValidationResult::Ignore);
                 }
             }
             Event::PeerUp { .. } => ledger.metrics().peers.set(peer_count(&control)),
@@ -57,7 +57,7 @@ async fn dispatch(
                     mesh.on_peer_down(&peer);
                 }
             }
-            Event::PeerRefused { peer, reason } => tracing::info!(%peer, ?reason, "a peer was refused"),
+            Event::PeerRefused { peer, reason } => tracing::info!(%peer, ?reason, "peer refused"),
             Event::Listening { address } => tracing::info!(%address, "listening"),
             Event::ListenClosed { address } => tracing::warn!(%address, "no longer listening"),
         }

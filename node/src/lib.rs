@@ -1,25 +1,23 @@
-//! A node: the pure parts put together and driven by thin loops.
+//! Starts a node and wires its subsystems together.
+//!
+//! This crate contains no protocol logic. [`Node::start`] opens the data directory, starts the chain and the HTTP
+//! server, registers the node on the ledger, and then starts the remaining subsystems. Each has a folder under `node/`:
+//!
+//! | folder | subsystem |
+//! |---|---|
+//! | `chain/` | replicates the ledger: mempool, block production, sync and recovery |
+//! | `arrival/` | events: makes all agents act at one instant |
+//! | `membership/` | joining, heartbeats, sector Raft groups, failure detection and freezes |
+//! | `tasks/` | places and runs tasks; attached agents; the wasm sandbox |
+//! | `repair/` | conflict resolution and `mesh30k heal` |
+//! | `server/` | the HTTP API, the dashboard, and the MCP and OpenAI gateways |
+//! | `client/` | the Rust client of that API |
+//!
+//! A subsystem's `core/` folder is a sans-IO crate that holds its state machines. The crate around it adds sockets,
+//! timers and files. `types/`, `api/`, `runtime/`, `config/`, `keys/` and `grid/` are shared by all subsystems.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod agents;
-pub mod api;
-pub mod archive;
-pub mod attached;
-pub mod checkpoints;
-pub mod conflicts;
-pub mod disk;
-pub mod duties;
 mod gossip;
-pub mod heal;
-pub mod health;
-pub mod join;
-pub mod journal;
-pub mod mesh;
-pub mod node;
-pub mod offences;
-pub mod probe;
-pub mod reachability;
-pub mod recovery;
-pub mod sectors;
-pub mod stopped_node;
-pub mod tasks;
+mod node;
+
+pub use node::{Node, NodeError, Progress};

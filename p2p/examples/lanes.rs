@@ -1,31 +1,31 @@
-//! Throughput and latency of a lane between two nodes over loopback TCP, each with a runtime of its own, as two
-//! processes would have: `cargo run -p mesh30k-p2p --example lanes [seconds]`.
-#![allow(clippy::print_stdout, reason = "its whole purpose is to print")]
+//! Benchmark of lane throughput and latency between two nodes over loopback TCP. Each node has its own runtime, as it
+//! would in a separate process. Run with `cargo run -p mesh30k-p2p --example lanes [seconds]`.
+#![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 use std::error::Error;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mesh30k_p2p::{Config, Control, Events, Lane, PeerId, Standing, Standings, keypair_from_seed, spawn};
+use mesh30k_p2p::{Config, Control, Events, Lane, PeerClass, PeerClassifier, PeerId, keypair_from_seed, spawn};
 use tokio::runtime::{Builder, Runtime};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 const BODY_BYTES: usize = 200;
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Requests that are under way at one time in the concurrent run.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Number of in-flight requests in the concurrent run.
 const CONCURRENT: usize = 64;
 
 fn node(seed: u8) -> Outcome<(Runtime, Control, Events)> {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let mut config = Config::new("bench", keypair_from_seed([seed; 32])?, u64::from(seed));
-    config.standings = Standings::new(|_| Standing::Member);
+    config.classifier = PeerClassifier::new(|_| PeerClass::Member);
     config.listen = vec!["/ip4/127.0.0.1/tcp/0".parse()?];
     let (control, events) = runtime.block_on(async { spawn(config) })?;
     Ok((runtime, control, events))
 }
 
-#[allow(clippy::disallowed_methods, reason = "a measurement reads the clock")]
+#[allow(clippy::disallowed_methods, reason = "the benchmark measures real time")]
 fn now() -> Instant {
     Instant::now()
 }
@@ -35,7 +35,7 @@ async fn ask_for(control: Control, peer: PeerId, time: Duration) -> Outcome<Vec<
     let mut taken = Vec::new();
     while start.elapsed() < time {
         let sent = now();
-        control.request(peer, Lane::EVENT, body.clone(), PATIENCE).await?;
+        control.request(peer, Lane::EVENT, body.clone(), TIMEOUT).await?;
         taken.push(sent.elapsed());
     }
     Ok(taken)
@@ -58,7 +58,7 @@ fn main() -> Outcome<()> {
         match right.block_on(b_events.recv()) {
             Some(mesh30k_p2p::Event::Listening { address }) => break address,
             Some(_) => {}
-            None => return Err("the node ended".into()),
+            None => return Err("the node stopped".into()),
         }
     };
     a.add_address(peer, address)?;

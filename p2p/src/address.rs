@@ -1,11 +1,11 @@
-//! Reading multiaddresses.
+//! Multiaddress helpers.
 
 use std::net::IpAddr;
 
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
-/// The first IP address that a multiaddress names; IPv4 written as IPv6 is IPv4.
+/// Returns the first IP address in a multiaddress. IPv4-mapped IPv6 addresses are converted to IPv4.
 #[must_use]
 pub fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     address.iter().find_map(|part| match part {
@@ -15,19 +15,19 @@ pub fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     })
 }
 
-/// The first TCP port that a multiaddress names.
+/// Returns the first TCP port in a multiaddress.
 #[must_use]
 pub fn port_of(address: &Multiaddr) -> Option<u16> {
     address.iter().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None })
 }
 
-/// The multiaddress of a TCP port.
+/// Builds the multiaddress of a TCP endpoint.
 #[must_use]
 pub fn tcp_address(ip: IpAddr, port: u16) -> Multiaddr {
     Multiaddr::from(ip).with(Protocol::Tcp(port))
 }
 
-/// `/p2p-circuit`: the address of a peer that is reached through whichever relay has it.
+/// Returns `/p2p-circuit`, the address of a peer that is reachable through any relay on which it has a reservation.
 #[must_use]
 pub fn through_any_relay() -> Multiaddr {
     Protocol::P2pCircuit.into()
@@ -37,14 +37,17 @@ pub(crate) fn is_relayed(address: &Multiaddr) -> bool {
     address.iter().any(|part| part == Protocol::P2pCircuit)
 }
 
-/// Whether a peer that is connected from `remote` is believed to listen at `told`. What it has behind its router is of no use to
-/// others, and nobody may have this node dial third parties.
-pub(crate) fn is_credible(told: &Multiaddr, remote: &Multiaddr) -> bool {
-    let is_same_host = match (told.iter().next(), remote.iter().next()) {
+/// Returns whether to trust a peer's advertised listen address. `remote` is the observed address of the peer's
+/// connection.
+///
+/// The two IP addresses must match. A private address behind NAT is useless to other nodes. An arbitrary address would
+/// let the peer use this node for a reflection attack on a third party.
+pub(crate) fn is_credible(advertised: &Multiaddr, remote: &Multiaddr) -> bool {
+    let is_same_host = match (advertised.iter().next(), remote.iter().next()) {
         (Some(Protocol::Memory(_)), Some(Protocol::Memory(_))) => true,
-        _ => ip_of(told).is_some() && ip_of(told) == ip_of(remote),
+        _ => ip_of(advertised).is_some() && ip_of(advertised) == ip_of(remote),
     };
-    is_same_host && !is_relayed(told)
+    is_same_host && !is_relayed(advertised)
 }
 
 #[cfg(test)]
@@ -52,17 +55,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_is_believed_only_about_the_host_it_is_connected_from() {
-        let believed = |told: &str, remote: &str| is_credible(&told.parse().unwrap(), &remote.parse().unwrap());
+    fn advertised_address_must_match_remote_host() {
+        let believed =
+            |advertised: &str, remote: &str| is_credible(&advertised.parse().unwrap(), &remote.parse().unwrap());
         let remote = "/ip4/198.51.100.7/tcp/50123";
         assert!(believed("/ip4/198.51.100.7/tcp/7430", remote));
-        for told in [
+        for advertised in [
             "/ip4/192.168.1.2/tcp/7430",
             "/ip4/127.0.0.1/tcp/7430",
             "/dns4/example.org/tcp/80",
             "/ip4/198.51.100.7/tcp/7430/p2p-circuit",
         ] {
-            assert!(!believed(told, remote) && !believed(told, "/p2p-circuit"), "{told}");
+            assert!(!believed(advertised, remote) && !believed(advertised, "/p2p-circuit"), "{advertised}");
         }
     }
 }

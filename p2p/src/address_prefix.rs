@@ -1,4 +1,4 @@
-//! Networks by address: whoever has one address of them easily has the others.
+//! IP address prefixes. Limits apply per prefix, because an attacker can easily obtain many addresses in one network.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,19 +7,19 @@ use libp2p::Multiaddr;
 
 use crate::address::ip_of;
 
-/// What limits by address count by: a /24 of IPv4, a /48 of IPv6.
+/// An IPv4 /24 or IPv6 /48 network. All addresses in it share one limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AddressPrefix {
     /// The first 24 bits.
     V4([u8; 3]),
     /// The first 48 bits.
     V6([u8; 6]),
-    /// An address that names no IP address; they all share one place.
+    /// An address without an IP component. All such addresses share one limit.
     Other,
 }
 
 impl AddressPrefix {
-    /// That of the first IP address a multiaddress names.
+    /// Returns the prefix of the first IP address in a multiaddress.
     #[must_use]
     pub fn of(address: &Multiaddr) -> Self {
         match ip_of(address) {
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_of_one_network_share_a_prefix_however_they_are_written() {
+    fn same_network_has_same_prefix() {
         let of = |text: &str| AddressPrefix::of(&text.parse().unwrap()).to_string();
         assert_eq!(of("/ip4/192.0.2.7/tcp/7430"), "192.0.2.0/24");
         assert_eq!(of("/ip6/::ffff:192.0.2.250/tcp/1"), "192.0.2.0/24");

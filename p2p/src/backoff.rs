@@ -1,8 +1,9 @@
-//! Jittered exponential backoff, decided from an injected seed.
+//! Exponential backoff with jitter from a seeded generator.
 
 use std::time::Duration;
 
-/// SplitMix64 (Steele, Lea, Flood 2014): small, seedable, good enough for jitter; not for secrets.
+/// SplitMix64 (Steele, Lea, Flood 2014), a small seedable generator. It is suitable for jitter, but is not
+/// cryptographically secure.
 #[derive(Clone, Debug)]
 pub(crate) struct SplitMix(u64);
 
@@ -19,14 +20,14 @@ impl SplitMix {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; 0 when `bound` is 0. The modulo bias is of no consequence for jitter.
+    /// Returns a number below `bound`, or 0 if `bound` is 0. The modulo bias does not matter for jitter.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next_u64().checked_rem(bound).unwrap_or(0)
     }
 }
 
-/// Delays that double from `first` to `max`, each drawn from half to one and a half of its nominal length,
-/// so that peers cut off together do not come back together.
+/// Exponential backoff from `first` to `max`, with ±50 % jitter. The jitter avoids a thundering herd when many peers
+/// reconnect.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -40,12 +41,12 @@ impl Backoff {
         Self { first, max, failures: 0, rng: SplitMix::new(seed) }
     }
 
-    /// Forgets the failures so far.
+    /// Resets the delay to its initial value.
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }
 
-    /// The delay before the next attempt.
+    /// Returns the delay before the next attempt.
     pub(crate) fn next_delay(&mut self) -> Duration {
         let nominal = self.first.saturating_mul(1 << self.failures.min(20)).min(self.max);
         self.failures = self.failures.saturating_add(1);
@@ -61,7 +62,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn delays_stay_within_half_and_one_and_a_half_of_the_doubling(seed: u64, steps in 1_u32..40) {
+        fn delays_double_within_jitter_bounds(seed: u64, steps in 1_u32..40) {
             let (first, max) = (Duration::from_millis(100), Duration::from_secs(5));
             let mut backoff = Backoff::new(first, max, seed);
             let mut nominal = first;
@@ -74,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_gives_one_sequence_and_another_seed_another() {
+    fn delays_are_deterministic_per_seed() {
         let run = |seed| {
             let mut b = Backoff::new(Duration::from_millis(100), Duration::from_secs(5), seed);
             (0..8).map(|_| b.next_delay()).collect::<Vec<_>>()

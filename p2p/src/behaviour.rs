@@ -1,4 +1,4 @@
-//! The one network behaviour and the swarm around it.
+//! The combined libp2p network behaviour and the construction of the swarm.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -16,25 +16,28 @@ use crate::config::{Config, Limits};
 use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
 use crate::spawner::{Spawner, TaskKind};
-use crate::{places, relays, transport};
+use crate::{inbound_limits, relays, transport};
 
-/// Connections to one peer: one, and while they are being closed its duplicate and one through a relay.
+/// Maximum connections per peer: the active one, plus a duplicate and a relayed connection that are still being closed.
 const MAX_CONNECTIONS_PER_PEER: u32 = 3;
-/// New connections are refused while the process holds more than this share of the machine's memory. No number of bytes: a ledger of a million
-/// accounts takes more than one would give a node that begins, and whoever refuses everybody helps nobody.
+/// New connections are refused while the process uses more than this fraction of the machine's memory.
+///
+/// The limit is a fraction because memory use grows with the ledger. A fixed byte limit chosen for a small ledger would
+/// make a node with a million accounts refuse all connections.
 const MEMORY_SHARE_MAX: f64 = 0.5;
-/// Inbound streams of a connection that may negotiate at one time.
+/// Maximum number of inbound streams that may negotiate concurrently on one connection.
 const MAX_NEGOTIATING_STREAMS: usize = 64;
-/// Peers near the goal that a look for more peers has to find.
-const LOOK_ENDS_WITH: NonZeroUsize = NonZeroUsize::MIN.saturating_add(3);
-/// Handler events that may wait per connection.
+/// A Kademlia lookup ends once it has found this many closest peers.
+const LOOKUP_CLOSEST_PEERS: NonZeroUsize = NonZeroUsize::MIN.saturating_add(3);
+/// Size of the per-connection handler event buffer.
 const CONNECTION_EVENTS: usize = 32;
 
-/// All protocols of a node. Those that refuse connections come first, so that the others never hear of what is refused.
+/// All libp2p protocols of a node. Behaviours that can deny a connection are listed first, so later ones never see a
+/// denied connection.
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
     pub(crate) refused: allow_block_list::Behaviour<allow_block_list::BlockedPeers>,
-    pub(crate) places: places::Behaviour,
+    pub(crate) inbound_slots: inbound_limits::Behaviour,
     pub(crate) limits: connection_limits::Behaviour,
     memory: memory_connection_limits::Behaviour,
     identify: identify::Behaviour,
@@ -52,7 +55,7 @@ impl Behaviour {
         let interval = config.timing.ping_interval;
         Ok(Self {
             refused: allow_block_list::Behaviour::default(),
-            places: places::Behaviour::new(&config.limits, config.standings.clone()),
+            inbound_slots: inbound_limits::Behaviour::new(&config.limits, config.classifier.clone()),
             limits: connection_limits::Behaviour::new(connection_limits(&config.limits)),
             memory: memory_connection_limits::Behaviour::with_max_percentage(MEMORY_SHARE_MAX),
             identify: identify(config, &config.keypair),
@@ -78,12 +81,12 @@ fn identify(config: &Config, keypair: &Keypair) -> identify::Behaviour {
         identify::Config::new(config.protocol_version(), keypair.public())
             .with_agent_version(format!("mesh30k/{}", env!("CARGO_PKG_VERSION")))
             .with_push_listen_addr_updates(true)
-            // Addresses are kept in our own book, bounded.
+            // Addresses are stored in the node's own bounded address book.
             .with_cache_size(0),
     )
 }
 
-/// Discovery only: nothing is stored for others.
+/// Builds the Kademlia behaviour for peer discovery only. It stores no records.
 fn kademlia(local: PeerId, chain: &str) -> kad::Behaviour<kad::store::MemoryStore> {
     let store_config = kad::store::MemoryStoreConfig {
         max_records: 0,
@@ -97,11 +100,11 @@ fn kademlia(local: PeerId, chain: &str) -> kad::Behaviour<kad::store::MemoryStor
         .set_replication_interval(None)
         .set_publication_interval(None)
         .set_provider_publication_interval(None)
-        // Only peers that identified themselves as of our chain get in.
+        // Insert peers into the routing table only after identify confirms that they are on this chain.
         .set_kbucket_inserts(kad::BucketInserts::Manual)
-        // A look for peers ends with a few near ones, and only our own loop begins one: by libp2p's measure of twenty, and
-        // with a look at each new peer, every node of a hundred ends up connected to all others.
-        .set_replication_factor(LOOK_ENDS_WITH)
+        // Lookups stop after a few close peers, and only the discovery loop starts them. With libp2p's defaults (20
+        // peers, and a lookup for each new peer), a 100-node network becomes fully connected.
+        .set_replication_factor(LOOKUP_CLOSEST_PEERS)
         .set_periodic_bootstrap_interval(None)
         .set_query_timeout(Duration::from_secs(10));
     let store = kad::store::MemoryStore::with_config(local, store_config);
@@ -110,13 +113,13 @@ fn kademlia(local: PeerId, chain: &str) -> kad::Behaviour<kad::store::MemoryStor
     behaviour
 }
 
-/// The name of the discovery protocol of a chain.
-#[allow(clippy::expect_used, reason = "a leading slash is all the name needs, and it is written here")]
+/// Returns the Kademlia protocol name for a chain.
+#[allow(clippy::expect_used, reason = "a protocol name only needs a leading slash, which the literal has")]
 pub(crate) fn kad_protocol(chain: &str) -> StreamProtocol {
     StreamProtocol::try_from_owned(format!("/mesh30k/{chain}/kad/1")).expect("starts with a slash")
 }
 
-/// Builds the swarm; nothing is dialled or listened on yet.
+/// Builds the swarm, without dialling or listening yet.
 pub(crate) fn swarm(
     config: &Config,
     spawner: &Spawner,

@@ -1,9 +1,9 @@
-//! The only place of this crate that reads the clock; everything that decides takes `now`.
+//! The crate's access to the monotonic clock. Decision logic takes `now` as a parameter instead of reading it.
 
 pub(crate) use std::time::Instant;
 
-/// The monotonic time of this process.
-#[allow(clippy::disallowed_methods, reason = "the one sanctioned read of the monotonic clock")]
+/// Returns the current monotonic time.
+#[allow(clippy::disallowed_methods, reason = "the designated wrapper for the monotonic clock")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }

@@ -1,17 +1,17 @@
-//! What handles and lane tasks tell the swarm task.
+//! Messages to the swarm task: commands from handles and misbehaviour reports from lane tasks.
 
 use bytes::Bytes;
 use libp2p::{Multiaddr, PeerId};
 use tokio::sync::oneshot;
 
 use crate::error::{CommandError, PublishError};
-use crate::gossip::{Token, Verdict};
+use crate::gossip::{Token, ValidationResult};
 
-/// Commands that may wait for the swarm task.
+/// Capacity of the swarm task's command queue.
 pub const COMMAND_QUEUE: usize = 1024;
 
 pub(crate) enum Command {
-    /// A connection is wanted; the outcome shows in the directory.
+    /// Requests a connection. The result appears in the peer directory.
     Connect(PeerId),
     Dial {
         address: Multiaddr,
@@ -45,26 +45,26 @@ pub(crate) enum Command {
     },
     Validate {
         token: Token,
-        verdict: Verdict,
+        validation: ValidationResult,
     },
 }
 
-/// What a peer did wrong.
+/// A protocol violation by a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Violation {
-    /// Bytes that are no frame.
+    /// The peer sent a malformed frame.
     Garbage,
-    /// A frame that is out of place.
+    /// The peer sent a well-formed but unexpected frame.
     Unexpected,
-    /// The stream ended within a frame; a fault only if the connection lives on.
+    /// The stream ended in the middle of a frame. This is a violation only if the connection stays open.
     Truncated,
-    /// It takes nothing of what waits for it, or does not finish its frame.
+    /// The peer stopped reading, or did not finish sending a frame in time.
     Stalled,
-    /// What the application holds against it.
-    Misconduct,
+    /// The application reported the peer.
+    Misbehaviour,
 }
 
-/// A lane task's complaint about a peer.
+/// A lane task's report of a peer's violation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Report {
     pub(crate) peer: PeerId,

@@ -1,4 +1,4 @@
-//! What a node is told at its start.
+//! Node configuration.
 
 use std::time::Duration;
 
@@ -6,34 +6,36 @@ use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 
 use crate::error::SpawnError;
-use crate::remote::Standings;
+use crate::remote::PeerClassifier;
 use crate::spawner::Spawner;
 
-/// Longest chain name, in bytes.
+/// Maximum length of a chain name, in bytes.
 pub const MAX_CHAIN_NAME_BYTES: usize = 64;
 
-/// What carries the bytes.
+/// The underlying transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TransportKind {
-    /// TCP (and QUIC with the feature `quic`), encrypted by Noise, multiplexed by Yamux.
+    /// TCP with Noise encryption and Yamux multiplexing, plus QUIC if the `quic` feature is enabled.
     #[default]
     Net,
-    /// Memory of this process, for tests; the same encryption and multiplexing on top.
+    /// An in-process transport for tests, with the same encryption and multiplexing.
     Memory,
 }
 
-/// Bounds on connections, and by that on the memory they hold.
+/// Connection limits, which also bound the memory that connections use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Established connections, both directions; those of reserved peers come on top.
+    /// Maximum established connections in both directions, excluding peers added with [`crate::Control::reserve`].
     pub connections_max: u32,
-    /// Established inbound connections, validators' apart. Strangers leave a quarter free for members, and those of one address range (a /24, or
-    /// a /48 of IPv6; loopback is none) have an eighth.
+    /// Maximum number of established inbound connections, excluding validators. A quarter of the limit is reserved for
+    /// registered nodes. Unregistered peers from one address prefix may use at most an eighth of the limit. A prefix is
+    /// an IPv4 /24 or IPv6 /48, and loopback is exempt.
     pub inbound_max: u32,
-    /// Inbound connections still shaking hands; those of one address range are an eighth of it. As many again are kept for the addresses of
-    /// registered nodes, and for those of validators.
+    /// Maximum number of concurrent inbound handshakes. One address prefix may use at most an eighth of the limit.
+    /// Registered nodes and validators each have an additional pool of the same size, for connections from their known
+    /// IP addresses.
     pub pending_inbound_max: u32,
-    /// Dials under way.
+    /// Maximum concurrent outbound dials.
     pub pending_outbound_max: u32,
 }
 
@@ -43,30 +45,32 @@ impl Default for Limits {
     }
 }
 
-/// The times that matter.
+/// Timeouts and intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Connections nobody uses are closed after this.
+    /// Time after which an idle connection is closed.
     pub idle_connection: Duration,
-    /// Between two pings of a connection; also how long an answer may take.
+    /// Interval between pings on a connection. Also the ping timeout.
     pub ping_interval: Duration,
-    /// How long a dial or a handshake may take.
+    /// Timeout for a dial or a handshake.
     pub handshake: Duration,
-    /// How long a new peer may take to say which chain it is on.
+    /// Timeout for a new peer to report its chain through the identify protocol.
     pub identify: Duration,
-    /// How long a peer may read nothing of what waits for it, or take for a small frame of its own, before it is disconnected.
-    pub patience: Duration,
-    /// First and longest delay between attempts to reach bootstrap and reserved peers.
+    /// Read and write stall timeout. A peer is disconnected if it reads nothing for this long, or needs this long to
+    /// send a frame of up to 64 KiB.
+    pub stall_timeout: Duration,
+    /// Initial backoff delay for redialling bootstrap and reserved peers.
     pub redial_first: Duration,
-    /// See `redial_first`.
+    /// Maximum backoff delay for redialling bootstrap and reserved peers.
     pub redial_max: Duration,
-    /// How long a peer with too many strikes, or of another chain, is refused.
+    /// Ban duration for peers that repeatedly violate the protocol or belong to another chain.
     pub refusal: Duration,
-    /// How long the application may take over a gossip verdict; gossip itself forgets a message after 5 heartbeats.
-    pub verdict: Duration,
-    /// Gossip's heartbeat.
+    /// Time within which the application must validate a gossip message. Gossipsub drops a message from its cache after
+    /// 5 heartbeats.
+    pub validation: Duration,
+    /// Gossipsub heartbeat interval.
     pub gossip_heartbeat: Duration,
-    /// Between two looks for more peers, while there are fewer than wanted.
+    /// Interval between discovery rounds. Discovery runs only while the node has too few peers.
     pub discovery: Duration,
 }
 
@@ -77,11 +81,11 @@ impl Default for Timing {
             ping_interval: Duration::from_secs(60),
             handshake: Duration::from_secs(10),
             identify: Duration::from_secs(15),
-            patience: Duration::from_secs(20),
+            stall_timeout: Duration::from_secs(20),
             redial_first: Duration::from_millis(200),
             redial_max: Duration::from_secs(5),
             refusal: Duration::from_secs(60),
-            verdict: Duration::from_secs(3),
+            validation: Duration::from_secs(3),
             gossip_heartbeat: Duration::from_secs(3),
             discovery: Duration::from_secs(10),
         }
@@ -91,32 +95,32 @@ impl Default for Timing {
 /// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Chain name; part of protocol names and of what peers tell each other. Name it so that two networks never share
-    /// it, for example with some digits of the genesis hash.
+    /// The chain name, used in protocol names and in the identify handshake. It must be unique to the network, for
+    /// example by including part of the genesis hash.
     pub chain: String,
     /// The transport key pair.
     pub keypair: Keypair,
-    /// Seed of all jitter. The only source of randomness besides the libraries' own.
+    /// Seed for all jitter. This crate's own code uses no other source of randomness.
     pub seed: u64,
-    /// What carries the bytes.
+    /// The underlying transport.
     pub transport: TransportKind,
     pub listen: Vec<Multiaddr>,
-    /// Where to find the network, with or without `/p2p/<peer>`; retried for ever.
+    /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled indefinitely.
     pub bootstrap: Vec<Multiaddr>,
-    /// Look for more peers while fewer are connected than this; 0 turns discovery off.
+    /// Discovery runs while fewer than this many peers are connected. 0 disables discovery.
     pub wanted_peers: usize,
-    /// Whether it carries connections between registered nodes that can't dial each other.
+    /// Whether this node relays connections between registered nodes that cannot dial each other.
     pub is_relay: bool,
     pub limits: Limits,
     pub timing: Timing,
-    /// What peers are to the application.
-    pub standings: Standings,
-    /// Who runs the node's tasks, if not the runtime it is started on.
+    /// The application's callback that classifies peers.
+    pub classifier: PeerClassifier,
+    /// A custom task spawner. By default, tasks run on the current tokio runtime.
     pub spawner: Option<Spawner>,
 }
 
 impl Config {
-    /// A node of `chain` that listens nowhere and knows nobody yet.
+    /// Creates a default configuration for `chain`, with no listen or bootstrap addresses.
     #[must_use]
     pub fn new(chain: impl Into<String>, keypair: Keypair, seed: u64) -> Self {
         Self {
@@ -130,7 +134,7 @@ impl Config {
             is_relay: false,
             limits: Limits::default(),
             timing: Timing::default(),
-            standings: Standings::default(),
+            classifier: PeerClassifier::default(),
             spawner: None,
         }
     }
@@ -144,7 +148,7 @@ impl Config {
         Ok(())
     }
 
-    /// What identify tells peers, and what it must hear from them.
+    /// Returns the identify protocol version, which peers must match.
     pub(crate) fn protocol_version(&self) -> String {
         format!("/mesh30k/{}/1", self.chain)
     }

@@ -1,4 +1,4 @@
-//! The handle of a running node.
+//! The handle to a running node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::command::{COMMAND_QUEUE, Command};
 use crate::counters::Counters;
 use crate::directory::PeerInfo;
 use crate::error::{AcceptError, CommandError, NotifyError, PublishError, RequestError};
-use crate::gossip::{Token, Verdict};
+use crate::gossip::{Token, ValidationResult};
 use crate::lane::hub::Hub;
 use crate::lane::{Inbox, Lane};
-use crate::quota::{OverQuota, Pass, Quota};
+use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::Remote;
 
 /// Shuts the node down when the last handle is dropped.
@@ -33,9 +33,9 @@ impl Drop for Owner {
     }
 }
 
-/// A handle of a running node; cheap to clone. When the last one is dropped the node shuts down.
+/// A cheaply cloneable handle to a running node. The node shuts down when the last handle is dropped.
 ///
-/// What is not `async` never waits and may be called from any thread, inside or outside the runtime.
+/// The synchronous methods never block and may be called from any thread, inside or outside the runtime.
 #[derive(Clone)]
 pub struct Control(pub(crate) Arc<Owner>);
 
@@ -46,16 +46,16 @@ impl std::fmt::Debug for Control {
 }
 
 impl Control {
-    /// The peer this node is.
+    /// Returns this node's peer id.
     #[must_use]
     pub fn local_peer_id(&self) -> PeerId {
         self.0.hub.local
     }
 
-    /// Sends a request and waits for its answer, connecting first if need be.
+    /// Sends a request and waits for the response, connecting first if necessary.
     ///
     /// # Errors
-    /// See [`RequestError`]; nothing is retried here.
+    /// See [`RequestError`]. Failed requests are not retried.
     pub async fn request(
         &self,
         peer: PeerId,
@@ -66,186 +66,191 @@ impl Control {
         self.0.hub.request(peer, lane, body, timeout).await
     }
 
-    /// Queues a notice, to be sent once there is a stream. Never waits; delivery is not assured.
+    /// Queues a notice: a one-way message that gets no response. It is sent once a stream is open. Never blocks, and
+    /// does not guarantee delivery.
     ///
     /// # Errors
-    /// See [`NotifyError`]; what is dropped is counted.
+    /// See [`NotifyError`]. Dropped notices are counted.
     pub fn notify(&self, peer: PeerId, lane: Lane, body: Bytes) -> Result<(), NotifyError> {
         self.0.hub.notify(peer, lane, body)
     }
 
-    /// Serves a lane from now on, until the inbox is dropped.
+    /// Starts serving a lane. The lane is served until the returned inbox is dropped.
     ///
     /// # Errors
-    /// [`AcceptError::Taken`] when it is being served already.
+    /// Returns [`AcceptError::Taken`] if the lane is already being served.
     pub fn accept(&self, lane: Lane) -> Result<Inbox, AcceptError> {
         self.0.hub.accept(lane)
     }
 
-    /// Dials an address, with or without `/p2p/<peer>`, and waits for the connection. Whether the peer is of our
-    /// chain shows in [`crate::Event::PeerUp`]. Being connected already is success.
+    /// Dials an address, with or without `/p2p/<peer>`, and waits for the connection. Succeeds if already connected.
+    /// [`crate::Event::PeerUp`] follows if the peer is on the same chain.
     ///
     /// # Errors
-    /// [`CommandError::Dial`] with what the transport said.
+    /// Returns [`CommandError::Dial`] with the transport's error message.
     pub async fn dial(&self, address: Multiaddr) -> Result<(), CommandError> {
         self.ask(|outcome| Command::Dial { address, outcome }).await
     }
 
-    /// Dials a peer where it is known to be, unless it is being dialled or is connected without a relay.
+    /// Dials a peer at its known addresses, unless a dial is in progress or a direct connection exists.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
+    /// Fails if the command queue is full or the node has shut down.
     pub fn connect(&self, peer: PeerId) -> Result<(), CommandError> {
         self.tell(Command::Connect(peer))
     }
 
-    /// Says whether this node, which nobody can dial then, asks the relays among its bootstrap nodes for reservations.
+    /// Sets whether this node requests relay reservations from its bootstrap nodes. Enable this if the node cannot be
+    /// dialled, for example because it is behind NAT.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
+    /// Fails if the command queue is full or the node has shut down.
     pub fn listen_at_relays(&self, is_wanted: bool) -> Result<(), CommandError> {
         self.tell(Command::ListenAtRelays(is_wanted))
     }
 
-    /// Whether a relay takes connections for this node now.
+    /// Returns whether this node currently has a relay reservation.
     #[must_use]
     pub fn is_listening_at_relay(&self) -> bool {
         self.0.hub.directory.listening().iter().any(is_relayed)
     }
 
-    /// Tells where a peer may be found.
+    /// Adds an address for a peer to the address book.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
+    /// Fails if the command queue is full or the node has shut down.
     pub fn add_address(&self, peer: PeerId, address: Multiaddr) -> Result<(), CommandError> {
         self.tell(Command::AddAddress { peer, address })
     }
 
-    /// Keeps a peer connected from now on, dialling it for ever with jittered backoff.
+    /// Marks a peer as reserved: the node keeps it connected and redials it indefinitely with jittered backoff.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
+    /// Fails if the command queue is full or the node has shut down.
     pub fn reserve(&self, peer: PeerId, addresses: Vec<Multiaddr>) -> Result<(), CommandError> {
         self.tell(Command::Reserve { peer, addresses })
     }
 
-    /// Lets go of a reserved peer; the connection stays until it idles.
+    /// Stops treating a peer as reserved. The connection stays open until its idle timeout.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
+    /// Fails if the command queue is full or the node has shut down.
     pub fn unreserve(&self, peer: PeerId) -> Result<(), CommandError> {
         self.tell(Command::Unreserve(peer))
     }
 
-    /// Listens on one more address.
+    /// Starts listening on an additional address.
     ///
     /// # Errors
-    /// [`CommandError::Listen`] when it is refused, for example because the port is in use.
+    /// Returns [`CommandError::Listen`] if the address cannot be used, for example because the port is in use.
     pub async fn listen(&self, address: Multiaddr) -> Result<(), CommandError> {
         self.ask(|outcome| Command::Listen { address, outcome }).await
     }
 
-    /// Subscribes to a topic by its bare name, such as `block`; the chain's prefix is added.
+    /// Subscribes to a gossip topic. Pass the name without the chain prefix, such as `block`.
     ///
     /// # Errors
-    /// [`CommandError::Topic`] for a refused name or one topic too many.
+    /// Returns [`CommandError::Topic`] if the name is invalid or the topic limit is reached.
     pub async fn subscribe(&self, topic: &str) -> Result<(), CommandError> {
         self.ask(|outcome| Command::Subscribe { topic: topic.to_owned(), outcome }).await
     }
 
-    /// Ends a subscription.
+    /// Unsubscribes from a gossip topic.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
+    /// Fails if the command queue is full or the node has shut down.
     pub fn unsubscribe(&self, topic: &str) -> Result<(), CommandError> {
         self.tell(Command::Unsubscribe { topic: topic.to_owned() })
     }
 
-    /// Queues a message for a topic. Gossip is lossy, does not come back to its publisher, and takes the same bytes
-    /// only once a minute. What it does not take is counted.
+    /// Queues a message for publication on a topic. Delivery is best-effort, and the publisher does not receive its own
+    /// message. Identical messages are deduplicated for one minute. Later failures are reported only in the
+    /// `publish_failures` counter.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
+    /// Fails if the command queue is full or the node has shut down.
     pub fn publish(&self, topic: &str, data: Bytes) -> Result<(), CommandError> {
         self.tell(Command::Publish { topic: topic.to_owned(), data, outcome: None })
     }
 
-    /// As [`Self::publish`], and waits until gossip took the message.
+    /// Like [`Self::publish`], but waits until gossipsub has accepted the message.
     ///
     /// # Errors
-    /// [`PublishError`]: too large, nobody subscribed, queues full, or published before.
+    /// Returns [`PublishError`] if the message is too large or a duplicate, no peer is subscribed, or the queues are
+    /// full.
     pub async fn publish_checked(&self, topic: &str, data: Bytes) -> Result<(), PublishError> {
         let (outcome, answered) = oneshot::channel();
         self.enqueue(Command::Publish { topic: topic.to_owned(), data, outcome: Some(outcome) }).await?;
         answered.await.unwrap_or(Err(PublishError::Command(CommandError::Closed)))
     }
 
-    /// Gives the verdict on a gossip message. One that comes too late is counted.
+    /// Reports the validation result for a gossip message. Late results are counted and have no effect.
     ///
     /// # Errors
-    /// When the command queue is full or the node is shut down.
-    pub fn validate(&self, token: Token, verdict: Verdict) -> Result<(), CommandError> {
-        self.tell(Command::Validate { token, verdict })
+    /// Fails if the command queue is full or the node has shut down.
+    pub fn validate(&self, token: Token, validation: ValidationResult) -> Result<(), CommandError> {
+        self.tell(Command::Validate { token, validation })
     }
 
-    /// Counts a gossip message against a quota, as [`crate::Inbound::admit`] does for what comes on lanes.
+    /// Applies a rate limit to a gossip message, as [`crate::Inbound::admit`] does for lane messages.
     ///
     /// # Errors
-    /// [`OverQuota`], a sentence.
-    pub fn admit(&self, peer: PeerId, quota: &Quota) -> Result<Pass, OverQuota> {
+    /// Returns [`RateLimitError`] if the peer may not send this message or has exceeded the limit.
+    pub fn admit(&self, peer: PeerId, rate_limit: &RateLimit) -> Result<Permit, RateLimitError> {
         let hub = &self.0.hub;
-        let remote = Remote { peer, prefix: hub.directory.prefix(&peer), standing: hub.standings.of(&peer) };
-        hub.quotas.admit(quota, remote)
+        let remote = Remote { peer, prefix: hub.directory.prefix(&peer), class: hub.classifier.of(&peer) };
+        hub.rate_limits.admit(rate_limit, remote)
     }
 
-    /// The connected peers of our chain.
+    /// Returns the connected peers that are on the same chain.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerInfo> {
         self.0.hub.directory.infos()
     }
 
-    /// One of them.
+    /// Returns information about a peer, if it is connected and on the same chain.
     #[must_use]
     pub fn peer(&self, peer: &PeerId) -> Option<PeerInfo> {
         self.0.hub.directory.info(peer)
     }
 
-    /// Whether a peer is connected and of our chain.
+    /// Returns whether a peer is connected and on the same chain.
     #[must_use]
     pub fn is_connected(&self, peer: &PeerId) -> bool {
         self.0.hub.directory.is_up(peer)
     }
 
-    /// The addresses this node listens on, relays apart.
+    /// Returns this node's listen addresses, excluding relay addresses.
     #[must_use]
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
         self.0.hub.directory.listening().into_iter().filter(|address| !is_relayed(address)).collect()
     }
 
-    /// One reading of all counters.
+    /// Returns a snapshot of all counters.
     #[must_use]
     pub fn counters(&self) -> Counters {
         self.0.hub.counters.snapshot()
     }
 
-    /// The registry with libp2p's metrics and our counters, for encoders of the caller's choice.
+    /// Returns the Prometheus registry with libp2p's metrics and this crate's counters, for use with any encoder.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.0.registry
     }
 
-    /// The registry as Prometheus text, without the closing `# EOF`.
+    /// Returns the metrics in the Prometheus text format, without the closing `# EOF`.
     #[must_use]
     pub fn metrics_text(&self) -> String {
         let mut text = String::new();
-        // Writing to a String does not fail; a collector's bug shows as missing lines.
+        // Writing to a `String` cannot fail, so an error indicates a bug in a collector. The output is then incomplete.
         if let Err(error) = prometheus_client::encoding::text::encode_registry(&mut text, &self.0.registry) {
             tracing::warn!(%error, "metrics are incomplete");
         }
         text
     }
 
-    /// Shuts the node down and waits until its connections are closed. Pending requests fail; inboxes and events end.
+    /// Shuts the node down and waits until its connections are closed. Pending requests fail, and the inboxes and the
+    /// event stream are closed.
     pub async fn shutdown(&self) {
         self.0.hub.shutdown.cancel();
         self.0.ended.cancelled().await;

@@ -1,10 +1,10 @@
-//! What was carried, dropped and refused: plain atomics, read as one snapshot.
+//! Atomic counters of traffic, drops and rejections.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A count that only grows.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub(crate) struct Count(AtomicU64);
 
@@ -22,7 +22,7 @@ impl Count {
     }
 }
 
-/// Declares the live counters, their snapshot and the way from one to the other in one place.
+/// Declares a struct of atomic counters, its snapshot type and the conversion between them.
 macro_rules! counters {
     (
         $(#[$live_doc:meta])* $live:ident,
@@ -41,7 +41,7 @@ macro_rules! counters {
         }
 
         impl $snapshot {
-            /// Name and value of each counter, in order of declaration.
+            /// Returns the name and value of each counter, in declaration order.
             #[must_use]
             pub fn named(&self) -> Vec<(&'static str, u64)> { vec![$((stringify!($field), self.$field),)*] }
         }
@@ -49,96 +49,97 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Live counters of a lane, all peers together.
+    /// Atomic counters of one lane, summed over all peers.
     LiveLane,
-    /// Counters of one lane, all peers together.
+    /// Counters of one lane, summed over all peers.
     LaneCounters {
-        /// Frames read.
+        /// Number of frames received.
         frames_in,
-        /// Frames given to a stream.
+        /// Number of frames queued for sending.
         frames_out,
-        /// Body bytes read.
+        /// Number of body bytes received.
         bytes_in,
-        /// Body bytes given to a stream.
+        /// Number of body bytes queued for sending.
         bytes_out,
-        /// Outgoing notices dropped: queue full, peer unreachable, or stream lost before they were written.
+        /// Number of outgoing one-way messages dropped. The causes are a full queue, an unreachable peer or a failed
+        /// stream.
         notices_dropped,
-        /// Outgoing requests that ended without an answer of the other side.
+        /// Number of outgoing requests that failed without a response.
         requests_failed,
-        /// Incoming notices dropped because the inbox was full.
+        /// Number of incoming one-way messages dropped because the inbox was full.
         inbox_dropped,
-        /// Incoming requests answered with Busy.
+        /// Number of incoming requests answered with `Busy`.
         busy_answers,
-        /// Outbound streams opened.
+        /// Number of outbound streams opened.
         streams_opened,
-        /// Outbound streams that broke.
+        /// Number of failed outbound streams.
         streams_lost,
-        /// Inbound streams refused: too many of one peer, or the peer was not verified in time.
+        /// Number of inbound streams refused. The peer had too many open streams or was not identified in time.
         streams_refused,
-        /// Answers dropped: the peer had not read those before them.
+        /// Number of responses dropped because the peer had not read the earlier ones.
         answers_dropped,
-        /// Incoming frames of peers for whom the lane is not.
+        /// Number of incoming frames from peers without access to the lane.
         not_admitted,
-        /// Incoming messages beyond a quota.
-        over_quota,
+        /// Number of incoming messages that exceeded a rate limit.
+        rate_limited,
     }
 }
 
 counters! {
     LiveNode,
-    /// Counters of the node, lanes apart.
+    /// Node-wide counters that are not specific to a lane.
     NodeCounters {
-        /// Peers disconnected because they belong to another chain.
+        /// Number of peers disconnected for being on another chain.
         foreign_chain,
-        /// Peers disconnected because they did not identify themselves.
+        /// Number of peers disconnected for not completing the identify protocol.
         unidentified,
-        /// Frames longer or shorter than allowed, or of an unknown kind.
+        /// Number of frames with an invalid length or an unknown kind.
         garbage_frames,
-        /// Frames that are well formed but out of place.
+        /// Number of well-formed but unexpected frames.
         unexpected_frames,
-        /// Streams that ended within a frame while the connection lived on.
+        /// Number of streams that ended mid-frame while the connection stayed open.
         truncated_frames,
-        /// Peers disconnected because they read nothing, or did not finish a frame.
+        /// Number of peers disconnected because they stopped reading or did not finish a frame.
         stalled,
-        /// What the application held against peers.
-        misconduct,
-        /// Times a peer was disconnected and refused for a while for its strikes.
+        /// Number of misbehaviour reports from the application.
+        misbehaviour,
+        /// Number of temporary bans for repeated protocol violations.
         peers_refused,
-        /// Second connections to a peer that were closed.
+        /// Number of duplicate connections closed.
         duplicates_closed,
-        /// Connections closed because pings went unanswered.
+        /// Number of connections closed after ping timeouts.
         ping_timeouts,
-        /// Dials that failed.
+        /// Number of failed dials.
         dial_failures,
-        /// Inbound connections that failed or were denied.
+        /// Number of inbound connections that failed or were denied.
         inbound_failures,
-        /// Gossip messages handed to the application.
+        /// Number of gossip messages delivered to the application.
         gossip_received,
-        /// Gossip messages dropped (ignored) because the application lags behind.
+        /// Number of gossip messages dropped because the application could not keep up.
         gossip_dropped,
-        /// Gossip messages ignored because no verdict came in time.
-        verdicts_missing,
-        /// Verdicts that came too late or twice.
-        verdicts_late,
-        /// Gossip messages the application rejected.
+        /// Number of gossip messages ignored because validation timed out.
+        validations_missing,
+        /// Number of late or duplicate validation results.
+        validations_late,
+        /// Number of gossip messages rejected by the application.
         gossip_rejected,
-        /// Publications that gossip did not take.
+        /// Number of gossip messages that could not be published.
         publish_failures,
-        /// Peer and listener events dropped because the application lags behind.
+        /// Number of peer and listener events dropped because the application could not keep up.
         events_dropped,
     }
 }
 
-/// One reading of all counters.
+/// A snapshot of all counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Lanes apart.
+    /// Node-wide counters.
     pub node: NodeCounters,
-    /// By lane name; only lanes that were used.
+    /// Maps each lane name to its counters. Unused lanes are omitted.
     pub lanes: BTreeMap<&'static str, LaneCounters>,
 }
 
-/// All live counters of a node.
+/// All atomic counters of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     pub(crate) node: LiveNode,
@@ -156,7 +157,7 @@ impl Live {
     }
 }
 
-/// A lock whose holders never leave the data half-changed, so that a panic elsewhere does not spread.
+/// Locks a mutex, ignoring poisoning. Lock holders never leave the data inconsistent, so a panic need not propagate.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Whether a connected peer takes connections that it did not open.
+//! Dial-back reachability check: tests whether a connected peer accepts inbound connections.
 
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::time::Duration;
@@ -16,16 +16,20 @@ use crate::address::{ip_of, is_relayed, port_of, tcp_address};
 use crate::directory::PeerInfo;
 use crate::transport;
 
-/// How long a dial back takes, at most: a router that drops it says nothing.
+/// Timeout for a dial-back. It is needed because a NAT router may drop the connection attempt silently.
 pub const DIAL_BACK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Addresses tried in one.
+/// Maximum number of addresses tried per dial-back.
 const ADDRESSES_MAX: usize = 4;
 
-/// Names that are looked up at a time: each holds a thread for as long as its owner's server likes.
+/// Limits concurrent DNS lookups. Each lookup blocks a thread, and a peer that controls the name server can make it
+/// slow.
 static LOOKUPS: Semaphore = Semaphore::const_new(8);
 
-/// Whether a peer answers with its own key at one of `addresses`. All of them have to lead to the host it is connected from, so that
-/// nobody sends this node or others to third parties; a peer on loopback is believed about loopback.
+/// Returns whether the peer can be dialled at one of `addresses`. The handshake must yield the peer's own id.
+///
+/// All addresses must resolve to the peer's observed IP address. This prevents a reflection attack, in which the peer
+/// makes nodes dial a third party. If the peer is connected over loopback, its loopback addresses are accepted without
+/// dialling.
 pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
     let search = async {
         let (hosts, tries) = (resolve(&peer.address).await?, FuturesUnordered::new());
@@ -39,8 +43,10 @@ pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
     tokio::time::timeout(DIAL_BACK_TIMEOUT, search).await == Ok(Some(true))
 }
 
-/// From a port and with a key of its own: a router lets in what looks like an answer, and the peer would take a second connection of
-/// this node for the successor of the first.
+/// Dials from a new source port with a temporary key, and returns the remote peer id.
+///
+/// A NAT router could mistake a dial from the listen port for return traffic and let it through. The temporary key
+/// stops the peer from replacing its existing connection to this node.
 async fn shake_hands(address: Multiaddr) -> Option<PeerId> {
     let sockets = tcp::tokio::Transport::new(tcp::Config::default());
     let mut carrier = transport::secured(&Keypair::generate_ed25519(), DIAL_BACK_TIMEOUT, sockets).ok()?;

@@ -1,4 +1,4 @@
-//! Who can be reached, shared between the swarm task (which writes) and everybody else (who reads or waits).
+//! The peer directory: shared connection state. The swarm task writes it, and other tasks read or watch it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;
@@ -11,33 +11,33 @@ use crate::address::is_relayed;
 use crate::address_prefix::AddressPrefix;
 use crate::counters::locked;
 
-/// Who opened a connection.
+/// The side that initiated a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// The peer dialled us.
+    /// The peer dialled this node.
     Inbound,
-    /// We dialled the peer.
+    /// This node dialled the peer.
     Outbound,
 }
 
-/// A connected peer of our chain.
+/// A connected peer on the same chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerInfo {
     pub peer: PeerId,
-    /// Who dialled the connection in use.
+    /// Direction of the active connection.
     pub direction: Direction,
-    /// The remote address of that connection; `/p2p-circuit` through a relay.
+    /// Remote address of the active connection, or `/p2p-circuit` if it is relayed.
     pub address: Multiaddr,
-    /// The last ping's round trip.
+    /// Round-trip time of the last ping.
     pub rtt: Option<Duration>,
-    /// Whether it is kept connected on purpose.
+    /// Whether the peer is reserved, which means that the node keeps it connected.
     pub reserved: bool,
-    /// Connections to it; more than 1 only while a duplicate is being closed.
+    /// Number of connections to the peer. It exceeds 1 only while a duplicate is being closed.
     pub connections: usize,
 }
 
 impl PeerInfo {
-    /// Whether a relay carries the connection in use.
+    /// Returns whether the active connection goes through a relay.
     #[must_use]
     pub fn is_relayed(&self) -> bool {
         is_relayed(&self.address)
@@ -47,9 +47,9 @@ impl PeerInfo {
 /// Whether streams to a peer can be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// Not connected, or not verified yet; dials that failed so far.
+    /// Not connected or not identified yet. `failures` counts the failed dials.
     Down { failures: u64 },
-    /// Connected and of our chain.
+    /// Connected and on the same chain.
     Up,
     /// The node was shut down.
     Closed,
@@ -65,13 +65,14 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// A view of whether `peer` can be reached; give it back with [`Self::release`].
+    /// Subscribes to the reachability of `peer`. The caller must pass the receiver to [`Self::release`] when it is
+    /// done.
     pub(crate) fn watch(&self, peer: PeerId) -> watch::Receiver<Reach> {
         let first = if self.is_closed() { Reach::Closed } else { Reach::Down { failures: 0 } };
         locked(&self.reach).entry(peer).or_insert_with(|| watch::Sender::new(first)).subscribe()
     }
 
-    /// Forgets a peer nobody watches, unless it is connected.
+    /// Drops a subscription. Removes the peer's entry if the peer is disconnected and no subscribers remain.
     pub(crate) fn release(&self, peer: PeerId, view: watch::Receiver<Reach>) {
         let mut reach = locked(&self.reach);
         drop(view);
@@ -98,7 +99,7 @@ impl Directory {
         }
     }
 
-    /// Tells those who wait for a connection that a dial failed.
+    /// Notifies the tasks waiting for this peer that a dial failed.
     pub(crate) fn dial_failed(&self, peer: PeerId) {
         if let Some(sender) = locked(&self.reach).get(&peer) {
             sender.send_modify(|reach| {
@@ -133,7 +134,7 @@ impl Directory {
         locked(&self.infos).get(peer).cloned()
     }
 
-    /// Where a connected peer comes from.
+    /// Returns the address prefix of a connected peer.
     pub(crate) fn prefix(&self, peer: &PeerId) -> AddressPrefix {
         locked(&self.infos).get(peer).map_or(AddressPrefix::Other, |info| AddressPrefix::of(&info.address))
     }
@@ -154,7 +155,7 @@ impl Directory {
         self.closed.load(std::sync::atomic::Ordering::Acquire)
     }
 
-    /// Wakes everybody who waits for a peer, for good.
+    /// Permanently closes the directory and wakes all waiting tasks.
     pub(crate) fn close(&self) {
         self.closed.store(true, std::sync::atomic::Ordering::Release);
         locked(&self.infos).clear();

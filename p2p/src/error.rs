@@ -1,10 +1,10 @@
-//! What this crate refuses, one type per kind of call.
+//! Error types, one per kind of operation.
 
 use std::time::Duration;
 
 use libp2p::{Multiaddr, PeerId, identity};
 
-/// Why a transport identity was refused.
+/// Error returned for an invalid transport key.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The seed is not an ed25519 secret key.
@@ -15,22 +15,22 @@ pub enum IdentityError {
     PublicKey(#[source] identity::DecodingError),
 }
 
-/// Why a node did not start.
+/// Error returned when a node fails to start.
 #[derive(Debug, thiserror::Error)]
 pub enum SpawnError {
-    /// Called outside a tokio runtime.
+    /// The node was started outside a tokio runtime.
     #[error("p2p::spawn needs a running tokio runtime")]
     NoRuntime,
-    /// The chain name cannot be part of protocol names.
-    #[error("chain name {name:?} is refused: 1 to {max} letters, digits, '-', '_' or '.'")]
+    /// The chain name is not valid in protocol names.
+    #[error("invalid chain name {name:?}: expected 1 to {max} letters, digits, '-', '_' or '.'")]
     ChainName { name: String, max: usize },
     /// The transport could not be built.
     #[error("transport could not be built")]
     Transport(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Gossip settings contradict each other.
-    #[error("gossip configuration is refused: {0}")]
+    /// The gossip configuration is invalid.
+    #[error("invalid gossip configuration: {0}")]
     Gossip(String),
-    /// The node cannot listen where it was told to, for example because the port is in use.
+    /// The node cannot listen on a configured address, for example because the port is in use.
     #[error("cannot listen on {address}")]
     Listen {
         address: Multiaddr,
@@ -39,103 +39,103 @@ pub enum SpawnError {
     },
 }
 
-/// Why a command did not reach the swarm task or was refused by it.
+/// Error returned when a command does not reach the swarm task or fails there.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// The node was shut down.
-    #[error("the network task has ended")]
+    #[error("the network task has stopped")]
     Closed,
     #[error("the network task's queue of {max} commands is full")]
     QueueFull { max: usize },
-    /// The address was refused by the transport.
-    #[error("address {address} is refused")]
+    /// The transport cannot listen on the address.
+    #[error("cannot listen on {address}")]
     Listen {
         address: Multiaddr,
         #[source]
         source: libp2p::TransportError<std::io::Error>,
     },
-    /// The dial did not start.
-    #[error("dial is refused: {reason}")]
+    /// The dial failed.
+    #[error("dial failed: {reason}")]
     Dial { reason: String },
-    /// The topic name is not allowed.
-    #[error("topic {topic:?} is refused")]
+    /// The topic name is invalid, or the topic limit is reached.
+    #[error("cannot use topic {topic:?}: the name is invalid or there are too many topics")]
     Topic { topic: String },
 }
 
-/// Why a message was not published.
+/// Error returned when a gossip message is not published.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishError {
-    /// The command did not get through.
+    /// The command failed.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// The message is longer than gossip carries.
-    #[error("message of {bytes} bytes exceeds the {max} bytes gossip carries")]
+    /// The message exceeds the gossip size limit.
+    #[error("message of {bytes} bytes exceeds the gossip limit of {max} bytes")]
     TooLarge { bytes: usize, max: usize },
-    /// Gossip did not take it: no subscribed peers, full queues, or published before.
-    #[error("gossip did not take the message")]
+    /// Gossipsub rejected the message: no peer is subscribed, the queues are full or the message is a duplicate.
+    #[error("failed to publish the gossip message")]
     Gossip(#[source] libp2p::gossipsub::PublishError),
 }
 
-/// Why a request has no answer. Only [`RequestError::Lost`] and [`RequestError::Timeout`] leave open whether the
-/// other side acted on it.
+/// Error returned when a request fails. After [`RequestError::Lost`] or [`RequestError::Timeout`], the peer may or may
+/// not have processed the request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// No connection to the peer could be made.
+    /// The peer could not be reached.
     #[error("peer {peer} is unreachable")]
     Unreachable { peer: PeerId },
     /// The peer does not serve this lane.
     #[error("peer {peer} does not serve lane {lane}")]
     Unsupported { peer: PeerId, lane: &'static str },
-    /// No answer came in time.
-    #[error("no answer on lane {lane} from {peer} within {after:?}")]
+    /// No response arrived in time.
+    #[error("no response on lane {lane} from {peer} within {after:?}")]
     Timeout { peer: PeerId, lane: &'static str, after: Duration },
-    /// The other side's inbox is full or has too many requests of ours in work.
+    /// The peer is overloaded: its inbox is full, or this node has reached the limit of in-flight requests.
     #[error("peer is busy")]
     Busy,
-    /// The other side answered that it will not.
-    #[error("peer refused: {reason}")]
+    /// The peer refused the request.
+    #[error("peer refused the request: {reason}")]
     Refused { reason: String },
-    /// Our own queue to this peer and lane is full.
-    #[error("queue of lane {lane} to {peer} is full")]
+    /// The local send queue for this peer and lane is full.
+    #[error("send queue of lane {lane} to {peer} is full")]
     QueueFull { peer: PeerId, lane: &'static str },
-    /// The body is longer than the lane carries.
-    #[error("body of {bytes} bytes exceeds the {max} bytes lane {lane} carries")]
+    /// The body exceeds the lane's size limit.
+    #[error("body of {bytes} bytes exceeds the limit of {max} bytes on lane {lane}")]
     TooLarge { lane: &'static str, bytes: usize, max: usize },
-    /// The stream broke while the request was under way.
-    #[error("the stream broke while the request was under way")]
+    /// The stream failed while the request was in flight.
+    #[error("the stream failed while the request was in flight")]
     Lost,
     /// The peer is this node itself.
-    #[error("a node does not talk to itself")]
+    #[error("cannot send a request to the local node")]
     ToSelf,
     /// The node was shut down.
-    #[error("the network task has ended")]
+    #[error("the network task has stopped")]
     Closed,
 }
 
-/// Why a notice was not queued.
+/// Error returned when a notice (a one-way message) cannot be queued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotifyError {
-    /// The queue to this peer and lane is full; the notice was dropped and counted.
-    #[error("queue of lane {lane} to {peer} is full")]
+    /// The send queue for this peer and lane is full. The notice was dropped and counted.
+    #[error("send queue of lane {lane} to {peer} is full")]
     QueueFull { peer: PeerId, lane: &'static str },
-    /// The body is longer than the lane carries.
-    #[error("body of {bytes} bytes exceeds the {max} bytes lane {lane} carries")]
+    /// The body exceeds the lane's size limit.
+    #[error("body of {bytes} bytes exceeds the limit of {max} bytes on lane {lane}")]
     TooLarge { lane: &'static str, bytes: usize, max: usize },
     /// The peer is this node itself.
-    #[error("a node does not talk to itself")]
+    #[error("cannot send a notice to the local node")]
     ToSelf,
     /// The node was shut down.
-    #[error("the network task has ended")]
+    #[error("the network task has stopped")]
     Closed,
 }
 
-/// Why a lane is not served.
+/// Error returned when a lane cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
-    /// Somebody in this process already serves the lane.
+    /// The lane is already being served in this process.
     #[error("lane {lane} is already served")]
     Taken { lane: &'static str },
     /// The node was shut down.
-    #[error("the network task has ended")]
+    #[error("the network task has stopped")]
     Closed,
 }

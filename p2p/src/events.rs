@@ -1,4 +1,4 @@
-//! What the application hears from the swarm task.
+//! Events that the swarm task sends to the application.
 
 use bytes::Bytes;
 use libp2p::{Multiaddr, PeerId};
@@ -6,64 +6,65 @@ use tokio::sync::mpsc;
 
 use crate::gossip::Token;
 
-/// Events that may wait for the application.
+/// Capacity of the event queue.
 pub const EVENT_QUEUE: usize = 4096;
-/// Of these, the places gossip may not take: what tells who is connected is more precious.
+/// Number of event queue slots reserved for connection events, so that gossip cannot crowd them out.
 pub(crate) const EVENT_RESERVE: usize = 512;
 
-/// Why a peer was disconnected and is refused for a while.
+/// The reason why a peer was disconnected and temporarily banned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It belongs to another chain.
+    /// The peer belongs to another chain.
     ForeignChain {
-        /// What it said it speaks, shortened.
+        /// The peer's announced protocol version, truncated.
         theirs: String,
     },
-    /// It did not say which chain it is on.
+    /// The peer did not identify its chain in time.
     Unidentified,
-    /// It read nothing of what waited for it, or did not finish what it sent.
+    /// The peer stopped reading or did not finish sending a frame.
     Stalled,
-    /// It sent what is no frame, or frames out of place, too often.
+    /// The peer committed too many violations, such as malformed or unexpected frames.
     Strikes {
-        /// How often within the window.
+        /// Number of violations within [`crate::STRIKE_WINDOW`].
         count: u32,
     },
 }
 
-/// What the swarm task tells the application.
+/// An event from the swarm task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A peer of our chain is connected and can be talked to.
+    /// A peer on the same chain has connected and is ready for messages.
     PeerUp { peer: PeerId },
-    /// The last connection to such a peer is gone.
+    /// The last connection to an identified peer has closed.
     PeerDown { peer: PeerId },
-    /// A peer was disconnected for cause.
+    /// A peer was disconnected and temporarily banned.
     PeerRefused { peer: PeerId, reason: Refusal },
-    /// A gossip message waits for a verdict ([`crate::Control::validate`]); it is not relayed before.
+    /// A gossip message needs validation. It is not forwarded until it is accepted with [`crate::Control::validate`].
     Gossip {
-        /// The topic's bare name, as it was subscribed to.
+        /// The topic name, without the chain prefix.
         topic: String,
-        /// Who relayed it to us; gossip is anonymous, who made it shows in the data.
+        /// The peer that forwarded the message. Gossip is anonymous, so the payload must identify the author.
         from: PeerId,
         data: Bytes,
-        /// For the verdict.
+        /// Identifies the message when reporting the validation result.
         token: Token,
     },
-    /// The node listens on this address.
+    /// The node started listening on an address.
     Listening {
-        /// The address, without the peer.
+        /// The address, without a `/p2p/<peer>` suffix.
         address: Multiaddr,
     },
-    /// The node listens on this address no more.
+    /// The node stopped listening on an address.
     ListenClosed { address: Multiaddr },
 }
 
-/// The event stream. An application that lags behind loses events (counted); [`crate::Control::peers`] has the truth.
+/// The event stream. If the application falls behind, events are dropped and counted. [`crate::Control::peers`] always
+/// returns the current set of peers.
 #[derive(Debug)]
 pub struct Events(pub(crate) mpsc::Receiver<Event>);
 
 impl Events {
-    /// The next event; `None` once the node was shut down.
+    /// Receives the next event. Returns `None` once the node has shut down.
     pub async fn recv(&mut self) -> Option<Event> {
         self.0.recv().await
     }

@@ -1,4 +1,4 @@
-//! Gossip: how it is set up, and the verdicts it waits for.
+//! Gossipsub configuration, peer scoring and message validation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,48 +15,49 @@ use crate::clock::Instant;
 use crate::config::Config;
 use crate::error::SpawnError;
 
-/// Longest gossip message on the wire, in bytes, envelope of the protocol included.
+/// Maximum size of a gossip message on the wire, including the protocol envelope, in bytes.
 pub(crate) const MAX_TRANSMIT_BYTES: usize = 64 << 10;
-/// Longest message that may be published: the wire's limit less room for topic and framing.
+/// Maximum size of a published payload, in bytes. It is the wire limit minus the overhead for the topic and framing.
 pub const MAX_GOSSIP_BYTES: usize = MAX_TRANSMIT_BYTES - 1024;
-/// Topics a peer may subscribe to; a mesh has some hundred sectors.
+/// Maximum number of topics per peer. It allows one topic per sector; a network has on the order of a hundred sectors.
 pub const MAX_TOPICS: usize = 512;
-/// Messages that may wait for a verdict; the next one is dropped.
-pub const MAX_PENDING_VERDICTS: usize = 1024;
-/// Longest bare topic name, in bytes.
+/// Maximum number of messages awaiting validation. Further messages are dropped.
+pub const MAX_PENDING_VALIDATIONS: usize = 1024;
+/// Maximum length of a topic name without the chain prefix, in bytes.
 pub const MAX_TOPIC_BYTES: usize = 64;
 
-/// What a strike costs in gossip score; three bring a peer below the publish threshold.
+/// Gossip score penalty per strike (a recorded protocol violation). Three strikes put a peer's score below gossipsub's
+/// publish threshold.
 pub(crate) const STRIKE_SCORE: f64 = -20.0;
 
 pub(crate) type Gossipsub = gossipsub::Behaviour<gossipsub::IdentityTransform, MaxCountSubscriptionFilter<ChainTopics>>;
 
-/// Names a gossip message that waits for a verdict.
+/// Identifies a gossip message that is awaiting validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(u64);
 
-/// What the application makes of a gossip message.
+/// The application's validation result for a gossip message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// Relay it.
+pub enum ValidationResult {
+    /// Forward the message.
     Accept,
-    /// Do not relay it, and hold it against who relayed it to us.
+    /// Drop the message and penalise the peer that forwarded it.
     Reject,
-    /// Do not relay it; nobody's fault.
+    /// Drop the message without a penalty.
     Ignore,
 }
 
-impl From<Verdict> for MessageAcceptance {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Accept => Self::Accept,
-            Verdict::Reject => Self::Reject,
-            Verdict::Ignore => Self::Ignore,
+impl From<ValidationResult> for MessageAcceptance {
+    fn from(validation: ValidationResult) -> Self {
+        match validation {
+            ValidationResult::Accept => Self::Accept,
+            ValidationResult::Reject => Self::Reject,
+            ValidationResult::Ignore => Self::Ignore,
         }
     }
 }
 
-/// Topics of our chain and no others.
+/// Adds the chain prefix to topic names and filters out the topics of other chains.
 #[derive(Clone, Debug)]
 pub(crate) struct ChainTopics {
     prefix: String,
@@ -67,12 +68,12 @@ impl ChainTopics {
         Self { prefix: format!("/mesh30k/{chain}/") }
     }
 
-    /// The topic of a bare name, unless the name is refused.
+    /// Returns the prefixed topic, or `None` if the name is invalid.
     pub(crate) fn topic(&self, name: &str) -> Option<IdentTopic> {
         Self::allowed(name).then(|| IdentTopic::new(format!("{}{name}", self.prefix)))
     }
 
-    /// The bare name of a topic of ours.
+    /// Returns the topic name without the chain prefix, or `None` for a topic of another chain.
     pub(crate) fn name<'a>(&self, topic: &'a TopicHash) -> Option<&'a str> {
         topic.as_str().strip_prefix(&self.prefix)
     }
@@ -88,7 +89,10 @@ impl TopicSubscriptionFilter for ChainTopics {
     }
 }
 
-/// blake3 of topic and data. Without it all messages of the anonymous mode share one id and only the first arrives.
+/// Returns the message id: the BLAKE3 hash of the topic and payload.
+///
+/// Gossipsub's default id is built from the author and sequence number. Anonymous messages have neither, so all but the
+/// first would be dropped as duplicates.
 fn message_id(message: &Message) -> MessageId {
     let topic = message.topic.as_str();
     let mut hasher = blake3::Hasher::new_derive_key("mesh30k 2026 gossip message id");
@@ -98,23 +102,25 @@ fn message_id(message: &Message) -> MessageId {
     MessageId::new(hasher.finalize().as_bytes())
 }
 
-/// Peers outside a topic's mesh that are told of its messages at each heartbeat: so many, or this share of them.
+/// Gossipsub's `D_lazy`: the minimum number of non-mesh peers that receive IHAVE messages per heartbeat. With many
+/// peers, the fraction `GOSSIP_FACTOR` applies instead.
 const GOSSIP_LAZY: usize = 4;
 const GOSSIP_FACTOR: f64 = 0.05;
-/// Messages that may wait for one peer to read them, 16 MiB at most; by default there are five thousand.
+/// Maximum number of queued gossip messages per peer, which bounds the queue at 16 MiB. The libp2p default is 5,000
+/// messages.
 const QUEUED_MESSAGES: usize = 256;
-/// From this size on mesh peers are told that a message is here, so that they do not send it again.
+/// Size threshold for sending IDONTWANT, which asks gossipsub mesh peers not to send a duplicate.
 const IDONTWANT_BYTES: usize = 16 << 10;
-/// How often scores decay. Each time wakes the process.
+/// Score decay interval. It is long because each decay wakes an otherwise idle process.
 const DECAY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is left of a score at the next decay, if `left` of it is after a second.
+/// Converts a per-second decay factor to a factor per `DECAY_INTERVAL`.
 fn per_second(left: f64) -> f64 {
     left.powf(DECAY_INTERVAL.as_secs_f64())
 }
 
-/// Scoring of a topic: first deliveries earn a little, invalid messages cost a lot. The rate of deliveries is not
-/// judged: most of our topics are quiet most of the time.
+/// Returns the topic score parameters: a small reward for first deliveries and a large penalty for invalid messages.
+/// The delivery rate is not scored, because most topics are usually idle.
 pub(crate) fn topic_score() -> TopicScoreParams {
     TopicScoreParams {
         topic_weight: 1.0,
@@ -136,12 +142,12 @@ fn score() -> PeerScoreParams {
     PeerScoreParams {
         topic_score_cap: 10.0,
         app_specific_weight: 1.0,
-        // Many nodes share one address, on a laptop as behind a NAT.
+        // Many nodes may share one IP address, on a development machine or behind NAT.
         ip_colocation_factor_weight: 0.0,
         behaviour_penalty_threshold: 6.0,
         behaviour_penalty_decay: per_second(0.9),
         decay_interval: DECAY_INTERVAL,
-        // Whoever wants another score takes another key: remembered for long, they would only fill this node.
+        // A peer can reset its score by changing its key, so retaining scores for longer would only waste memory.
         retain_score: Duration::from_secs(60),
         ..PeerScoreParams::default()
     }
@@ -162,7 +168,8 @@ pub(crate) fn build(config: &Config, registry: &mut Registry) -> Result<Gossipsu
         .mesh_n_low(3)
         .mesh_n_high(6)
         .mesh_outbound_min(1)
-        // By default a quarter of all peers, some twenty in a mesh of a hundred, for each topic and heartbeat: to repair what hardly ever breaks.
+        // By default, each heartbeat sends IHAVE to a quarter of a topic's peers, about 20 in a 100-node network.
+        // Message loss is rare, so that much traffic is not justified.
         .gossip_lazy(GOSSIP_LAZY)
         .gossip_factor(GOSSIP_FACTOR)
         .idontwant_message_size_threshold(IDONTWANT_BYTES)
@@ -182,44 +189,44 @@ pub(crate) fn build(config: &Config, registry: &mut Registry) -> Result<Gossipsu
     Ok(behaviour)
 }
 
-/// A message that waits for a verdict.
+/// A message awaiting validation.
 #[derive(Clone, Debug)]
-pub(crate) struct PendingVerdict {
+pub(crate) struct PendingValidation {
     pub(crate) message: MessageId,
     pub(crate) from: PeerId,
     deadline: Instant,
 }
 
-/// All messages that wait for a verdict, oldest first.
+/// All messages awaiting validation, oldest first.
 #[derive(Debug)]
-pub(crate) struct Verdicts {
-    pending: BTreeMap<Token, PendingVerdict>,
+pub(crate) struct PendingValidations {
+    pending: BTreeMap<Token, PendingValidation>,
     next: u64,
-    patience: Duration,
+    time_limit: Duration,
 }
 
-impl Verdicts {
-    pub(crate) fn new(patience: Duration) -> Self {
-        Self { pending: BTreeMap::new(), next: 0, patience }
+impl PendingValidations {
+    pub(crate) fn new(time_limit: Duration) -> Self {
+        Self { pending: BTreeMap::new(), next: 0, time_limit }
     }
 
-    /// Takes a message in; `None` when there are too many.
+    /// Registers a message. Returns `None` if too many are pending.
     pub(crate) fn add(&mut self, now: Instant, message: MessageId, from: PeerId) -> Option<Token> {
-        if self.pending.len() >= MAX_PENDING_VERDICTS {
+        if self.pending.len() >= MAX_PENDING_VALIDATIONS {
             return None;
         }
         let token = Token(self.next);
         self.next = self.next.wrapping_add(1);
-        self.pending.insert(token, PendingVerdict { message, from, deadline: now + self.patience });
+        self.pending.insert(token, PendingValidation { message, from, deadline: now + self.time_limit });
         Some(token)
     }
 
-    pub(crate) fn take(&mut self, token: Token) -> Option<PendingVerdict> {
+    pub(crate) fn take(&mut self, token: Token) -> Option<PendingValidation> {
         self.pending.remove(&token)
     }
 
-    /// Messages whose verdict is overdue.
-    pub(crate) fn overdue(&mut self, now: Instant) -> Vec<PendingVerdict> {
+    /// Removes and returns the messages whose validation has timed out.
+    pub(crate) fn overdue(&mut self, now: Instant) -> Vec<PendingValidation> {
         let mut overdue = Vec::new();
         while let Some(first) = self.pending.first_entry()
             && first.get().deadline <= now
@@ -244,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_differ_by_topic_by_data_and_by_where_one_ends() {
+    fn message_id_separates_topic_and_data() {
         let ids = [("a", "b"), ("a", "c"), ("b", "b"), ("ab", ""), ("", "ab")];
         let ids: std::collections::BTreeSet<_> =
             ids.iter().map(|(t, d)| message_id(&message(t, d.as_bytes())).0).collect();
@@ -252,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_of_other_chains_and_odd_names_are_refused() {
+    fn rejects_foreign_topics_and_invalid_names() {
         let mut topics = ChainTopics::new("one");
         assert!(topics.can_subscribe(&TopicHash::from_raw("/mesh30k/one/sector/3")));
         for refused in ["/mesh30k/two/block", "/mesh30k/one/", "/mesh30k/one/a b", "block"] {
@@ -262,21 +269,21 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_are_bounded_and_fall_due_in_order() {
+    fn pending_validations_are_bounded_and_expire() {
         let (t, from) = (clock::now(), PeerId::random());
-        let mut verdicts = Verdicts::new(Duration::from_secs(3));
+        let mut validations = PendingValidations::new(Duration::from_secs(3));
         let tokens: Vec<_> =
-            (0..MAX_PENDING_VERDICTS).filter_map(|_| verdicts.add(t, MessageId::new(b"m"), from)).collect();
-        assert_eq!(tokens.len(), MAX_PENDING_VERDICTS);
-        assert!(verdicts.add(t, MessageId::new(b"m"), from).is_none());
-        assert!(verdicts.take(tokens[0]).is_some() && verdicts.take(tokens[0]).is_none());
-        assert!(verdicts.overdue(t).is_empty());
-        assert_eq!(verdicts.overdue(t + Duration::from_secs(3)).len(), MAX_PENDING_VERDICTS - 1);
-        assert_eq!(verdicts.next_wakeup(), None);
+            (0..MAX_PENDING_VALIDATIONS).filter_map(|_| validations.add(t, MessageId::new(b"m"), from)).collect();
+        assert_eq!(tokens.len(), MAX_PENDING_VALIDATIONS);
+        assert!(validations.add(t, MessageId::new(b"m"), from).is_none());
+        assert!(validations.take(tokens[0]).is_some() && validations.take(tokens[0]).is_none());
+        assert!(validations.overdue(t).is_empty());
+        assert_eq!(validations.overdue(t + Duration::from_secs(3)).len(), MAX_PENDING_VALIDATIONS - 1);
+        assert_eq!(validations.next_wakeup(), None);
     }
 
     #[test]
-    fn the_score_parameters_are_valid() {
+    fn score_parameters_are_valid() {
         score().validate().unwrap();
         topic_score().validate().unwrap();
     }

@@ -1,25 +1,27 @@
-//! Where registered nodes and validators are: before a handshake is over, an address is all that is known of a peer.
+//! Known IP addresses of registered nodes and validators. Until the handshake completes, the address is the only way to
+//! classify a peer.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 
 use libp2p::PeerId;
 
-use crate::remote::{Standing, Standings};
+use crate::remote::{PeerClass, PeerClassifier};
 
-/// Peers kept; then any that is no validator goes.
+/// Maximum number of peers. When full, an arbitrary non-validator is evicted.
 const PEERS_MAX: usize = 2_048;
-/// Addresses kept of one peer; the oldest goes.
+/// Maximum addresses per peer. The oldest is evicted first.
 const HOSTS_PER_PEER: usize = 4;
 
-/// IP addresses by peer, so that nobody takes away another's by naming it.
+/// Maps each peer to its IP addresses. Keying by peer stops one peer from displacing another's entry by claiming its
+/// address.
 #[derive(Debug, Default)]
 pub(crate) struct KnownHosts(HashMap<PeerId, Vec<IpAddr>>);
 
 impl KnownHosts {
-    pub(crate) fn note(&mut self, peer: PeerId, host: IpAddr, standings: &Standings) {
+    pub(crate) fn note(&mut self, peer: PeerId, host: IpAddr, classifier: &PeerClassifier) {
         if self.0.len() >= PEERS_MAX && !self.0.contains_key(&peer) {
-            let Some(&other) = self.0.keys().find(|other| standings.of(other) < Standing::Validator) else { return };
+            let Some(&other) = self.0.keys().find(|other| classifier.of(other) < PeerClass::Validator) else { return };
             self.0.remove(&other);
         }
         let hosts = self.0.entry(peer).or_default();
@@ -28,10 +30,10 @@ impl KnownHosts {
         hosts.truncate(HOSTS_PER_PEER);
     }
 
-    /// The highest that anybody at this address has now.
-    pub(crate) fn standing(&self, host: IpAddr, standings: &Standings) -> Standing {
+    /// Returns the highest current class of any peer known at this address.
+    pub(crate) fn class(&self, host: IpAddr, classifier: &PeerClassifier) -> PeerClass {
         let there = self.0.iter().filter(|(_, hosts)| hosts.contains(&host));
-        there.map(|(peer, _)| standings.of(peer)).max().unwrap_or_default()
+        there.map(|(peer, _)| classifier.of(peer)).max().unwrap_or_default()
     }
 }
 
@@ -40,13 +42,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_crowd_takes_a_validators_address_from_it() {
+    fn validator_address_is_never_evicted() {
         let (mut hosts, validator, host) = (KnownHosts::default(), PeerId::random(), IpAddr::from([192, 0, 2, 1]));
-        let standings =
-            Standings::new(move |peer| if *peer == validator { Standing::Validator } else { Standing::Member });
-        hosts.note(validator, host, &standings);
-        (0..2 * PEERS_MAX).for_each(|_| hosts.note(PeerId::random(), host, &standings));
-        assert_eq!((hosts.0.len(), hosts.standing(host, &standings)), (PEERS_MAX, Standing::Validator));
-        assert_eq!(hosts.standing([192, 0, 2, 2].into(), &standings), Standing::Stranger, "its neighbour");
+        let classifier =
+            PeerClassifier::new(move |peer| if *peer == validator { PeerClass::Validator } else { PeerClass::Member });
+        hosts.note(validator, host, &classifier);
+        (0..2 * PEERS_MAX).for_each(|_| hosts.note(PeerId::random(), host, &classifier));
+        assert_eq!((hosts.0.len(), hosts.class(host, &classifier)), (PEERS_MAX, PeerClass::Validator));
+        assert_eq!(hosts.class([192, 0, 2, 2].into(), &classifier), PeerClass::Unregistered, "its neighbour");
     }
 }

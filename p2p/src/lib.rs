@@ -1,17 +1,81 @@
-//! The network of mesh30k: peers, gossip and lanes. Knows bytes and peers, nothing of ledgers or agents.
+//! Peer-to-peer messaging on libp2p, with bounded resource use.
 //!
-//! [`spawn`] starts one swarm task and returns a [`Control`] (to act) and [`Events`] (to hear). Gossip carries what is
-//! small and for everybody and waits for a [`Verdict`] before it is relayed; all else goes by [`Lane`]s:
-//! request/response and one-way notices over long-lived streams.
+//! This crate connects the nodes of a network that any peer may join. It provides peer discovery, circuit relays,
+//! gossip and request-response messaging. Payloads are opaque bytes; the crate knows nothing about ledgers or agents.
 //!
-//! Everything is bounded; the bounds are the constants exported here, and what is dropped is counted ([`Counters`]).
+//! # Main types
+//!
+//! - [`spawn()`] starts the swarm task from a [`Config`] and returns a [`Control`] and an [`Events`] stream.
+//! - [`Control`] is the cloneable handle for dialling peers, publishing gossip and sending messages.
+//! - [`Events`] reports peer changes, listen addresses and incoming gossip.
+//! - [`Lane`] is a named protocol for requests and one-way notices. [`Control::accept`] returns its [`Inbox`].
+//!
+//! # Gossip and lanes
+//!
+//! Gossip broadcasts small messages to all subscribers of a topic. A message is forwarded only after the application
+//! has accepted it with a [`ValidationResult`]. All other traffic is point-to-point and uses lanes, with one long-lived outbound
+//! stream per peer and lane. Order is preserved only within a stream, and messages are never resent automatically.
+//!
+//! # Denial-of-service protection
+//!
+//! - All queues and buffers are bounded. The limits are in [`Limits`] and the exported constants, and [`Counters`]
+//!   records what is dropped.
+//! - The application assigns each peer a [`PeerClass`]: unregistered, member or validator. Capacity is shared out per
+//!   peer, [`AddressPrefix`] and class, so a Sybil attack cannot use up the validators' share.
+//! - A [`RateLimit`] limits the rate and concurrency of one kind of message.
+//! - Peers that belong to another chain, stall or repeatedly violate the protocol are disconnected and temporarily
+//!   banned.
+//!
+//! # Example
+//!
+//! One node sends a request to another over loopback TCP.
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use mesh30k_p2p::{Config, Event, Lane, PeerClass, PeerClassifier, keypair_from_seed, spawn};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let start = |seed: u8| -> Result<_, Box<dyn std::error::Error>> {
+//!     let mut config = Config::new("example", keypair_from_seed([seed; 32])?, seed.into());
+//!     config.listen = vec!["/ip4/127.0.0.1/tcp/0".parse()?];
+//!     // A real node looks the peer up in the ledger here.
+//!     config.classifier = PeerClassifier::new(|_| PeerClass::Member);
+//!     Ok(spawn(config)?)
+//! };
+//! let (client, _client_events) = start(1)?;
+//! let (server, mut server_events) = start(2)?;
+//!
+//! // The server echoes every request on one lane.
+//! let mut inbox = server.accept(Lane::EVENT)?;
+//! tokio::spawn(async move {
+//!     while let Some(request) = inbox.recv().await {
+//!         if let Some(reply) = request.reply {
+//!             reply.send(request.body);
+//!         }
+//!     }
+//! });
+//!
+//! while let Some(event) = server_events.recv().await {
+//!     if let Event::Listening { address } = event {
+//!         client.add_address(server.local_peer_id(), address)?;
+//!         break;
+//!     }
+//! }
+//! let timeout = Duration::from_secs(30);
+//! let response = client.request(server.local_peer_id(), Lane::EVENT, "ping".into(), timeout).await?;
+//! assert_eq!(response, "ping");
+//! # Ok(())
+//! # }
+//! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod address;
+mod address_book;
 mod address_prefix;
 mod backoff;
 mod behaviour;
-mod book;
 mod clock;
 mod command;
 mod config;
@@ -23,11 +87,11 @@ mod error;
 mod events;
 mod gossip;
 mod identity;
+mod inbound_limits;
 mod known_hosts;
 mod lane;
 mod metrics;
-mod places;
-mod quota;
+mod rate_limit;
 mod redial;
 mod relays;
 mod remote;
@@ -51,16 +115,16 @@ pub use dial_back::{DIAL_BACK_TIMEOUT, dial_back};
 pub use directory::{Direction, PeerInfo};
 pub use error::{AcceptError, CommandError, IdentityError, NotifyError, PublishError, RequestError, SpawnError};
 pub use events::{EVENT_QUEUE, Event, Events, Refusal};
-pub use gossip::{MAX_GOSSIP_BYTES, MAX_PENDING_VERDICTS, MAX_TOPIC_BYTES, MAX_TOPICS, Token, Verdict};
+pub use gossip::{MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_TOPIC_BYTES, MAX_TOPICS, Token, ValidationResult};
 pub use identity::{keypair_from_seed, peer_id_of};
 pub use lane::{
     INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, OUTBOUND_QUEUE_FRAMES, QUEUE_BYTES, Reply,
 };
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
-pub use quota::{OverQuota, Pass, Quota};
+pub use rate_limit::{Permit, RateLimit, RateLimitError};
 pub use redial::MAX_TARGETS;
-pub use remote::{Standing, Standings};
+pub use remote::{PeerClass, PeerClassifier};
 pub use spawn::spawn;
 pub use spawner::{Spawner, TaskKind};
 pub use strikes::{MAX_STRIKES, STRIKE_WINDOW};

@@ -1,4 +1,4 @@
-//! Prometheus text: libp2p's own metrics and our counters, in one registry.
+//! Export of this crate's counters to the Prometheus registry that also holds libp2p's metrics.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 
 use crate::counters::{LaneCounters, Live};
 
-/// Reads the live counters when somebody asks for the metrics.
+/// Reads the counters on each scrape.
 #[derive(Debug)]
 pub(crate) struct CounterCollector(pub(crate) Arc<Live>);
 

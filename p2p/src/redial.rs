@@ -1,4 +1,4 @@
-//! Whom to dial and when: bootstrap addresses and reserved peers, for ever, with jittered backoff.
+//! Redial schedule for bootstrap addresses and reserved peers, which are retried indefinitely with jittered backoff.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,15 +8,15 @@ use libp2p::{Multiaddr, PeerId};
 use crate::backoff::Backoff;
 use crate::clock::Instant;
 
-/// Peers and addresses kept at most.
+/// Maximum total number of bootstrap addresses and reserved peers.
 pub const MAX_TARGETS: usize = 256;
 
-/// Somebody or somewhere to be connected to.
+/// A peer or address to stay connected to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
-    /// A peer, at the addresses the book has for it.
+    /// A peer, dialled at its addresses in the address book.
     Peer(PeerId),
-    /// An address whose peer is not known beforehand.
+    /// An address whose peer id is not known in advance.
     Address(Multiaddr),
 }
 
@@ -24,35 +24,35 @@ pub(crate) enum Target {
 struct Plan {
     backoff: Backoff,
     state: State,
-    /// Set by [`Redial::reserve`], as opposed to bootstrap.
+    /// True for a reserved peer, false for a bootstrap target.
     reserved: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     DueAt(Instant),
-    /// Look again then if no outcome was heard of.
+    /// A dial is in progress. It is retried at this time if no result has arrived.
     Dialling(Instant),
     Connected(PeerId),
 }
 
-/// The plan of all targets.
+/// The dial schedule of all targets.
 #[derive(Debug)]
 pub(crate) struct Redial {
     plans: BTreeMap<Target, Plan>,
     first: Duration,
     max: Duration,
-    patience: Duration,
+    time_limit: Duration,
     seed: u64,
 }
 
 impl Redial {
-    /// `patience` is how long a dial may go without an outcome.
-    pub(crate) fn new(first: Duration, max: Duration, patience: Duration, seed: u64) -> Self {
-        Self { plans: BTreeMap::new(), first, max, patience, seed }
+    /// Creates an empty schedule. `time_limit` is the time after which a dial without a result is retried.
+    pub(crate) fn new(first: Duration, max: Duration, time_limit: Duration, seed: u64) -> Self {
+        Self { plans: BTreeMap::new(), first, max, time_limit, seed }
     }
 
-    /// Adds a target, due at once; false when there are too many.
+    /// Adds a target, which is due immediately unless already connected. Returns `false` if there are too many targets.
     pub(crate) fn add(&mut self, now: Instant, target: Target, connected: Option<PeerId>, reserved: bool) -> bool {
         if self.plans.len() >= MAX_TARGETS && !self.plans.contains_key(&target) {
             return false;
@@ -75,21 +75,21 @@ impl Redial {
         self.plans.get(&Target::Peer(*peer)).is_some_and(|plan| plan.reserved)
     }
 
-    /// Targets to dial now; they count as being dialled from here on.
+    /// Returns the targets that are due and marks them as being dialled.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<Target> {
         let mut due = Vec::new();
         for (target, plan) in &mut self.plans {
             if let State::DueAt(at) | State::Dialling(at) = plan.state
                 && at <= now
             {
-                plan.state = State::Dialling(now + self.patience);
+                plan.state = State::Dialling(now + self.time_limit);
                 due.push(target.clone());
             }
         }
         due
     }
 
-    /// A peer is connected; `dialled` is the address target that led there, if one did.
+    /// Records that a peer connected. `dialled` is the address target that was dialled, if any.
     pub(crate) fn connected(&mut self, peer: PeerId, dialled: Option<&Multiaddr>) {
         let of_address = dialled.map(|address| Target::Address(address.clone()));
         for target in [Some(Target::Peer(peer)), of_address].into_iter().flatten() {
@@ -100,14 +100,14 @@ impl Redial {
         }
     }
 
-    /// A peer is gone: its targets are due after a first, short delay.
+    /// Records that a peer disconnected. Its targets become due after the initial backoff delay.
     pub(crate) fn disconnected(&mut self, now: Instant, peer: &PeerId) {
         for plan in self.plans.values_mut().filter(|p| p.state == State::Connected(*peer)) {
             plan.state = State::DueAt(now + plan.backoff.next_delay());
         }
     }
 
-    /// A dial failed.
+    /// Records a failed dial and schedules the next attempt.
     pub(crate) fn failed(&mut self, now: Instant, target: &Target) {
         if let Some(plan) = self.plans.get_mut(target)
             && !matches!(plan.state, State::Connected(_))
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_is_tried_for_ever_with_bounded_delays() {
+    fn retries_indefinitely_with_bounded_backoff() {
         let (mut now, peer) = (clock::now(), PeerId::random());
         let mut redial = redial();
         redial.add(now, Target::Peer(peer), None, true);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connected_target_rests_until_its_peer_is_gone() {
+    fn connected_target_is_redialled_only_after_disconnect() {
         let (now, peer) = (clock::now(), PeerId::random());
         let address: Multiaddr = "/memory/1".parse().unwrap();
         let mut redial = redial();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dial_without_outcome_is_tried_again() {
+    fn dial_without_result_is_retried() {
         let (now, peer) = (clock::now(), PeerId::random());
         let mut redial = redial();
         redial.add(now, Target::Peer(peer), None, true);

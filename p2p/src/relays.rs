@@ -1,5 +1,5 @@
-//! Circuit relays (<https://github.com/libp2p/specs/blob/master/relay/circuit-v2.md>): what one carries, and at which this node has a
-//! reservation.
+//! Circuit relay v2 (<https://github.com/libp2p/specs/blob/master/relay/circuit-v2.md>): the limits of the relay
+//! server, and this node's reservations on other relays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -9,31 +9,32 @@ use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId, relay};
 
-use crate::book::split_peer;
+use crate::address_book::split_peer;
 use crate::clock::Instant;
 use crate::config::Config;
-use crate::remote::Standing;
+use crate::remote::PeerClass;
 
-/// Circuits of a relay, and of one peer at it.
+/// Maximum total number of circuits on a relay.
 const CIRCUITS_MAX: usize = 512;
 const CIRCUITS_OF_PEER_MAX: usize = 16;
-/// A circuit ends after so long or so much: room for dozens of the largest tasks.
+/// Maximum lifetime of a circuit. The byte limit below is enough for dozens of maximum-size tasks.
 const CIRCUIT_DURATION_MAX: Duration = Duration::from_secs(1_800);
 const CIRCUIT_BYTES_MAX: u64 = 64 << 20;
-/// A peer may open so many circuits at once, and then one so often.
+/// Burst size of the per-peer token bucket for opening circuits. `CIRCUIT_EVERY` is its refill interval.
 const CIRCUITS_IN_BURST: NonZeroU32 = NonZeroU32::MIN.saturating_add(63);
 const CIRCUIT_EVERY: Duration = Duration::from_secs(1);
-/// From a reservation that was refused or lost to the next try.
+/// Delay before retrying a refused or lost reservation.
 const RESERVE_AGAIN: Duration = Duration::from_secs(1);
 
-/// A relay for registered nodes.
+/// Builds a relay server that serves only registered nodes.
 pub(crate) fn server(config: &Config) -> relay::Behaviour {
     let members_only = || -> Box<dyn relay::RateLimiter> {
-        let standings = config.standings.clone();
-        Box::new(move |peer, _: &Multiaddr, _| standings.of(&peer) >= Standing::Member)
+        let classifier = config.classifier.clone();
+        Box::new(move |peer, _: &Multiaddr, _| classifier.of(&peer) >= PeerClass::Member)
     };
     let limits = relay::Config {
-        // A reservation lives on a connection, and those are bounded and shared out.
+        // No limit is needed here. Each reservation needs a connection, and connections are already limited per peer
+        // class.
         max_reservations: usize::MAX,
         reservation_rate_limiters: vec![members_only()],
         max_circuits: CIRCUITS_MAX,
@@ -52,15 +53,16 @@ pub(crate) fn server(config: &Config) -> relay::Behaviour {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reservation {
     DueAt(Instant),
-    /// Asked for or granted: either ends when its listener closes.
+    /// The reservation is pending or granted. In both cases it ends when the listener closes.
     Listening(ListenerId),
 }
 
-/// The connected relays. Only bootstrap nodes count as such: a stranger who offered it could swallow what it is given.
+/// The connected relays. Only bootstrap nodes are trusted as relays, because an unknown peer could drop the relayed
+/// traffic.
 #[derive(Debug)]
 pub(crate) struct Relays {
     trusted: BTreeSet<PeerId>,
-    /// The circuit address of each.
+    /// Maps each relay to its circuit address and reservation state.
     connected: BTreeMap<PeerId, (Multiaddr, Reservation)>,
     pub(crate) wants_reservations: bool,
 }
@@ -71,7 +73,7 @@ impl Relays {
         Self { trusted, connected: BTreeMap::new(), wants_reservations: false }
     }
 
-    /// A peer that is connected at `address` says that it relays.
+    /// Records that a peer supports the relay protocol. `address` is the remote address of its connection.
     pub(crate) fn offered(&mut self, now: Instant, peer: PeerId, address: Multiaddr) {
         if self.trusted.contains(&peer) {
             let circuit = address.with(Protocol::P2p(peer)).with(Protocol::P2pCircuit);
@@ -83,12 +85,12 @@ impl Relays {
         self.connected.remove(peer);
     }
 
-    /// Where a peer may be found that takes no connections.
+    /// Returns the relay circuit addresses, for reaching peers that cannot be dialled directly.
     pub(crate) fn circuits(&self) -> impl Iterator<Item = Multiaddr> {
         self.connected.values().map(|(circuit, _)| circuit.clone())
     }
 
-    /// Asks for the reservations that are due, by listening at their circuit addresses.
+    /// Requests the reservations that are due, by listening on their circuit addresses.
     pub(crate) fn reserve(&mut self, now: Instant, mut listen: impl FnMut(Multiaddr) -> Option<ListenerId>) {
         for (circuit, reservation) in self.connected.values_mut() {
             if self.wants_reservations && matches!(*reservation, Reservation::DueAt(at) if at <= now) {
@@ -98,7 +100,7 @@ impl Relays {
         }
     }
 
-    /// A listener closed; true if it was a reservation's.
+    /// Handles a closed listener. Returns `true` if it belonged to a reservation.
     pub(crate) fn listener_closed(&mut self, now: Instant, id: ListenerId) -> bool {
         let lost = self.connected.values_mut().find(|(_, reservation)| *reservation == Reservation::Listening(id));
         lost.map(|(_, reservation)| *reservation = Reservation::DueAt(now + RESERVE_AGAIN)).is_some()

@@ -1,38 +1,42 @@
-//! Something scarce, and how much of it one side may have.
+//! Fair-share limits on a bounded resource.
+//!
+//! Each peer, address prefix and peer class may hold only part of the total, so that one client cannot starve the rest.
 
 use std::collections::HashMap;
 
 use libp2p::PeerId;
 
 use crate::address_prefix::AddressPrefix;
-use crate::remote::{Remote, Standing};
+use crate::remote::{PeerClass, Remote};
 
-/// How much more than a stranger's address range the registered nodes of one may have, and than another peer a validator.
-const MORE: usize = 4;
+/// Limit multiplier for trusted classes. It scales the per-prefix limit of registered nodes and the per-peer limit of
+/// validators.
+const CLASS_MULTIPLIER: usize = 4;
 
-/// How much of something there is for whom. Validators only have a share of their own, four times that of others: nobody can take it
-/// from them.
+/// The limits on one resource. Validators have only a per-peer limit, which is four times the normal one. They are
+/// exempt from the shared limits, so other peers cannot starve them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shares {
-    /// One peer.
+    /// The limit per peer.
     pub(crate) of_peer: usize,
-    /// The strangers of one address range; its registered nodes have four times as much. This machine is no range.
-    pub(crate) of_range: usize,
-    /// All strangers: the rest is for those who are registered.
-    pub(crate) of_strangers: usize,
-    /// Everybody but validators.
+    /// The combined limit for the unregistered peers of one address prefix. The registered nodes of a prefix together
+    /// get four times as much. Loopback is exempt.
+    pub(crate) of_prefix: usize,
+    /// The limit for all unregistered peers. The rest is reserved for registered nodes.
+    pub(crate) of_unregistered: usize,
+    /// The limit for all peers except validators.
     pub(crate) of_all: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Scope {
     Peer(PeerId),
-    Range(AddressPrefix, Standing),
-    Strangers,
+    Range(AddressPrefix, PeerClass),
+    AllUnregistered,
     All,
 }
 
-/// What of it is taken, by whom.
+/// Tracks the usage of a resource against its limits.
 #[derive(Debug)]
 pub(crate) struct Pool {
     shares: Shares,
@@ -44,24 +48,24 @@ impl Pool {
         Self { shares, taken: HashMap::new() }
     }
 
-    /// Takes `amount`, if there is so much left for this side.
+    /// Reserves `amount` for a peer. Returns `false` if that would exceed a limit.
     pub(crate) fn take(&mut self, remote: &Remote, amount: usize) -> bool {
-        let has_room = self.scopes(remote).into_iter().flatten().all(|(scope, limit)| {
+        let has_capacity = self.scopes(remote).into_iter().flatten().all(|(scope, limit)| {
             let taken = self.taken.get(&scope).copied().unwrap_or_default();
             taken.saturating_add(amount) <= limit
         });
-        if has_room {
+        if has_capacity {
             self.add(remote, amount);
         }
-        has_room
+        has_capacity
     }
 
-    /// Nobody has anything any more.
+    /// Resets all usage to zero.
     pub(crate) fn clear(&mut self) {
         self.taken.clear();
     }
 
-    /// Counts what this side has, allowed or not.
+    /// Records usage without checking the limits.
     pub(crate) fn add(&mut self, remote: &Remote, amount: usize) {
         for (scope, _) in self.scopes(remote).into_iter().flatten() {
             let taken = self.taken.entry(scope).or_default();
@@ -69,7 +73,7 @@ impl Pool {
         }
     }
 
-    /// Gives back what was taken by the same side, in the same standing.
+    /// Releases a reservation. `remote` must have the same class as when the reservation was made.
     pub(crate) fn give_back(&mut self, remote: &Remote, amount: usize) {
         for (scope, _) in self.scopes(remote).into_iter().flatten() {
             if let Some(taken) = self.taken.get_mut(&scope) {
@@ -82,17 +86,19 @@ impl Pool {
     }
 
     fn scopes(&self, remote: &Remote) -> [Option<(Scope, usize)>; 4] {
-        let Shares { of_peer, of_range, of_strangers, of_all } = self.shares;
-        let Remote { peer, prefix, standing } = *remote;
-        let of_range = match standing {
-            Standing::Validator => return [Some((Scope::Peer(peer), of_peer.saturating_mul(MORE))), None, None, None],
-            Standing::Member => of_range.saturating_mul(MORE),
-            Standing::Stranger => of_range,
+        let Shares { of_peer, of_prefix, of_unregistered, of_all } = self.shares;
+        let Remote { peer, prefix, class } = *remote;
+        let of_prefix = match class {
+            PeerClass::Validator => {
+                return [Some((Scope::Peer(peer), of_peer.saturating_mul(CLASS_MULTIPLIER))), None, None, None];
+            }
+            PeerClass::Member => of_prefix.saturating_mul(CLASS_MULTIPLIER),
+            PeerClass::Unregistered => of_prefix,
         };
         [
             Some((Scope::Peer(peer), of_peer)),
-            remote.has_range().then_some((Scope::Range(prefix, standing), of_range)),
-            (standing == Standing::Stranger).then_some((Scope::Strangers, of_strangers)),
+            remote.has_prefix_limit().then_some((Scope::Range(prefix, class), of_prefix)),
+            (class == PeerClass::Unregistered).then_some((Scope::AllUnregistered, of_unregistered)),
             Some((Scope::All, of_all)),
         ]
     }
@@ -102,26 +108,30 @@ impl Pool {
 mod tests {
     use super::*;
 
-    const SHARES: Shares = Shares { of_peer: 2, of_range: 3, of_strangers: 5, of_all: 20 };
+    const SHARES: Shares = Shares { of_peer: 2, of_prefix: 3, of_unregistered: 5, of_all: 20 };
 
-    fn remote(range: u8, standing: Standing) -> Remote {
-        Remote { peer: PeerId::random(), prefix: AddressPrefix::V4([range; 3]), standing }
+    fn remote(range: u8, class: PeerClass) -> Remote {
+        Remote { peer: PeerId::random(), prefix: AddressPrefix::V4([range; 3]), class }
     }
 
-    /// How many of these, one after the other, get one.
+    /// Requests one unit for each peer in turn and returns the number of successes.
     fn served(pool: &mut Pool, remotes: impl IntoIterator<Item = Remote>) -> usize {
         remotes.into_iter().filter(|remote| pool.take(remote, 1)).count()
     }
 
     #[test]
-    fn nobody_takes_more_than_a_share_and_validators_find_theirs() {
+    fn enforces_each_share_and_reserves_validator_capacity() {
         let mut pool = Pool::new(SHARES);
-        let (one, validator) = (remote(1, Standing::Stranger), remote(1, Standing::Validator));
+        let (one, validator) = (remote(1, PeerClass::Unregistered), remote(1, PeerClass::Validator));
         assert_eq!(served(&mut pool, [one; 9]), 2, "one peer");
-        assert_eq!(served(&mut pool, [(); 9].map(|()| remote(1, Standing::Stranger))), 1, "one address range");
-        assert_eq!(served(&mut pool, (2..99).map(|range| remote(range, Standing::Stranger))), 2, "all strangers");
-        assert_eq!(served(&mut pool, [(); 99].map(|()| remote(1, Standing::Member))), 12, "members of one range");
-        assert_eq!(served(&mut pool, (2..99).map(|range| remote(range, Standing::Member))), 3, "everybody");
+        assert_eq!(served(&mut pool, [(); 9].map(|()| remote(1, PeerClass::Unregistered))), 1, "one address range");
+        assert_eq!(
+            served(&mut pool, (2..99).map(|range| remote(range, PeerClass::Unregistered))),
+            2,
+            "all unregistered peers"
+        );
+        assert_eq!(served(&mut pool, [(); 99].map(|()| remote(1, PeerClass::Member))), 12, "members of one range");
+        assert_eq!(served(&mut pool, (2..99).map(|range| remote(range, PeerClass::Member))), 3, "all members");
         assert_eq!(served(&mut pool, [validator; 99]), 8, "a validator has its own");
         assert!(!pool.take(&one, 1));
         pool.give_back(&one, 1);
@@ -129,10 +139,10 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_no_address_range_and_nothing_taken_is_nothing_kept() {
+    fn local_peers_skip_prefix_limit_and_release_fully() {
         let mut pool = Pool::new(SHARES);
         let local: Vec<Remote> =
-            (0..9).map(|_| Remote { prefix: AddressPrefix::Other, ..remote(0, Standing::Member) }).collect();
+            (0..9).map(|_| Remote { prefix: AddressPrefix::Other, ..remote(0, PeerClass::Member) }).collect();
         assert_eq!(served(&mut pool, local.clone()), 9);
         local.iter().for_each(|remote| pool.give_back(remote, 1));
         assert!(pool.taken.is_empty());

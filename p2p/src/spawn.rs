@@ -1,4 +1,4 @@
-//! Puts a node together and starts its task.
+//! Node startup.
 
 use std::sync::Arc;
 
@@ -22,13 +22,14 @@ use crate::spawner::{Spawner, TaskKind};
 use crate::task::{Task, Wiring};
 use crate::transport;
 
-/// Reports of misbehaviour that may wait for the swarm task.
+/// Capacity of the queue of violation reports to the swarm task.
 const REPORT_QUEUE: usize = 256;
 
-/// Starts a node on the current tokio runtime. It listens when this returns; the addresses follow as events.
+/// Starts a node on the current tokio runtime. The node is listening when this returns, and reports its listen
+/// addresses as events.
 ///
 /// # Errors
-/// See [`SpawnError`]; a port in use is [`SpawnError::Listen`].
+/// See [`SpawnError`]. A port that is in use causes [`SpawnError::Listen`].
 pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
     config.check()?;
     let runtime = Handle::try_current().map_err(|_| SpawnError::NoRuntime)?;
@@ -55,9 +56,9 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         shutdown: CancellationToken::new(),
         local: *swarm.local_peer_id(),
         seed: config.seed,
-        patience: config.timing.patience,
-        standings: config.standings.clone(),
-        quotas: Default::default(),
+        stall_timeout: config.timing.stall_timeout,
+        classifier: config.classifier.clone(),
+        rate_limits: Default::default(),
         held: Default::default(),
         workers: Default::default(),
     });

@@ -1,4 +1,4 @@
-//! Who runs a node's tasks.
+//! Pluggable task spawning.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,26 +6,26 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 
-/// What it means if a task panics.
+/// The impact of a panic in a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskKind {
-    /// The node is cut off, or deaf on a lane.
+    /// The node loses all connectivity or stops receiving on a lane.
     Vital,
-    /// A connection or a stream is gone; another one follows.
+    /// One connection or stream is lost and will be re-established.
     Stream,
 }
 
-/// Runs each task it is given, by a name; may be called from any thread.
+/// A callback that spawns named tasks. It may be called from any thread.
 #[derive(Clone)]
 pub struct Spawner(Arc<dyn Fn(&'static str, TaskKind, BoxFuture<'static, ()>) + Send + Sync>);
 
 impl Spawner {
-    /// One of the caller's own, to hear of panics.
+    /// Creates a custom spawner, for example to supervise tasks and observe panics.
     pub fn new(run: impl Fn(&'static str, TaskKind, BoxFuture<'static, ()>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(run))
     }
 
-    /// Runs them on a runtime, and nobody hears of panics.
+    /// Creates a spawner that runs detached tasks on `runtime`. Panics are not reported.
     pub(crate) fn on(runtime: Handle) -> Self {
         Self::new(move |_, _, task| drop(runtime.spawn(task)))
     }

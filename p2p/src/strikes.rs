@@ -1,4 +1,5 @@
-//! Counts what peers do wrong and says when it is enough.
+//! Temporary bans for misbehaving peers. Each protocol violation counts as one strike, and too many strikes cause a
+//! ban.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,13 +8,13 @@ use libp2p::PeerId;
 
 use crate::clock::Instant;
 
-/// Strikes within [`STRIKE_WINDOW`] that get a peer refused.
+/// Number of strikes (protocol violations) within [`STRIKE_WINDOW`] that causes a temporary ban.
 pub const MAX_STRIKES: u32 = 3;
-/// Strikes older than this are forgotten.
+/// Time after which a peer's strikes (protocol violations) expire.
 pub const STRIKE_WINDOW: Duration = Duration::from_secs(60);
-/// How long after a stream broke off within a frame the connection must live on for it to count.
+/// A truncated frame counts as a strike only if the connection stays open for this long afterwards.
 const TRUNCATION_GRACE: Duration = Duration::from_secs(1);
-/// Peers remembered at most; beyond, the one whose window ends first is forgotten.
+/// Maximum number of tracked peers. At the limit, the oldest record is evicted.
 const MAX_PEERS: usize = 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +23,7 @@ struct Record {
     since: Instant,
 }
 
-/// The book of strikes, refusals and truncations under review.
+/// Tracks strikes and bans. Also tracks truncated frames during their grace period.
 #[derive(Debug)]
 pub(crate) struct Strikes {
     refusal: Duration,
@@ -36,7 +37,7 @@ impl Strikes {
         Self { refusal, records: BTreeMap::new(), refused_until: BTreeMap::new(), under_review: BTreeMap::new() }
     }
 
-    /// Counts a strike; returns how many there are now, and whether that is enough.
+    /// Records a strike. Returns the current count and whether it has reached the ban threshold.
     pub(crate) fn strike(&mut self, now: Instant, peer: PeerId) -> (u32, bool) {
         self.records.retain(|_, r| now.saturating_duration_since(r.since) < STRIKE_WINDOW);
         if self.records.len() >= MAX_PEERS
@@ -49,15 +50,16 @@ impl Strikes {
         (record.strikes, record.strikes >= MAX_STRIKES)
     }
 
-    /// Refuses a peer from now on, for the configured time. A fresh start follows.
+    /// Bans a peer for the configured duration and clears its strikes.
     pub(crate) fn refuse(&mut self, now: Instant, peer: PeerId) {
         self.records.remove(&peer);
         self.under_review.remove(&peer);
         self.refused_until.insert(peer, now + self.refusal);
     }
 
-    /// Refuses a peer that did not say who it is. Silence is rarely ill will: most often a machine has too much to do. So it may come
-    /// back after `pause`, unless that was the last strike it had.
+    /// Records a strike for an unresponsive peer and bans it for `pause`. Once the peer reaches `MAX_STRIKES`, it is
+    /// banned for the full duration instead. The first bans are short because the usual cause is overload, not an
+    /// attack.
     pub(crate) fn refuse_silent(&mut self, now: Instant, peer: PeerId, pause: Duration) {
         let (_, enough) = self.strike(now, peer);
         if enough {
@@ -67,29 +69,30 @@ impl Strikes {
         self.refused_until.insert(peer, now + pause);
     }
 
-    /// A stream broke off within a frame: look again after a grace whether the connection lives on.
+    /// Records a truncated frame. It becomes a strike if the peer is still connected after the grace period.
     pub(crate) fn review(&mut self, now: Instant, peer: PeerId) {
         if self.under_review.len() < MAX_PEERS {
             self.under_review.entry(peer).or_insert(now + TRUNCATION_GRACE);
         }
     }
 
-    /// The connection went too: no fault in it.
+    /// Discards the peer's pending truncated-frame report. A lost connection is not a violation.
     pub(crate) fn disconnected(&mut self, peer: &PeerId) {
         self.under_review.remove(peer);
     }
 
-    /// Whether a peer is refused now.
+    /// Returns whether a peer is currently banned.
     pub(crate) fn is_refused(&self, peer: &PeerId) -> bool {
         self.refused_until.contains_key(peer)
     }
 
-    /// Peers whose refusal is over.
-    pub(crate) fn pardoned(&mut self, now: Instant) -> Vec<PeerId> {
+    /// Removes and returns the peers whose ban has expired.
+    pub(crate) fn expired_bans(&mut self, now: Instant) -> Vec<PeerId> {
         take_due(&mut self.refused_until, now)
     }
 
-    /// Peers still connected when their grace is over.
+    /// Removes and returns the peers whose truncated frame now counts as a strike. They stayed connected for the whole
+    /// grace period.
     pub(crate) fn truncated(&mut self, now: Instant) -> Vec<PeerId> {
         take_due(&mut self.under_review, now)
     }
@@ -113,7 +116,7 @@ mod tests {
     use crate::clock;
 
     #[test]
-    fn three_strikes_within_the_window_are_enough_and_old_ones_are_forgotten() {
+    fn three_strikes_within_window_reach_threshold() {
         let (t, peer) = (clock::now(), PeerId::random());
         let mut strikes = Strikes::new(Duration::from_secs(60));
         assert_eq!(strikes.strike(t, peer), (1, false));
@@ -124,14 +127,14 @@ mod tests {
     }
 
     #[test]
-    fn who_is_silent_may_come_back_soon_but_not_again_and_again() {
+    fn unresponsive_peer_gets_short_then_full_ban() {
         let (t, peer, pause) = (clock::now(), PeerId::random(), Duration::from_secs(5));
         let mut strikes = Strikes::new(Duration::from_secs(60));
         let refused = [0, 10, 20].map(|second| {
             let at = t + Duration::from_secs(second);
             strikes.refuse_silent(at, peer, pause);
             let until = strikes.next_wakeup().unwrap();
-            assert_eq!(strikes.pardoned(until), vec![peer]);
+            assert_eq!(strikes.expired_bans(until), vec![peer]);
             (until - at).as_secs()
         });
         assert_eq!(refused, [5, 5, 60]);
@@ -139,18 +142,18 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_ends_by_itself() {
+    fn ban_expires() {
         let (t, peer) = (clock::now(), PeerId::random());
         let mut strikes = Strikes::new(Duration::from_secs(60));
         strikes.refuse(t, peer);
         assert_eq!(strikes.next_wakeup(), Some(t + Duration::from_secs(60)));
-        assert!(strikes.pardoned(t + Duration::from_secs(59)).is_empty());
-        assert_eq!(strikes.pardoned(t + Duration::from_secs(60)), vec![peer]);
+        assert!(strikes.expired_bans(t + Duration::from_secs(59)).is_empty());
+        assert_eq!(strikes.expired_bans(t + Duration::from_secs(60)), vec![peer]);
         assert_eq!(strikes.next_wakeup(), None);
     }
 
     #[test]
-    fn a_truncation_counts_only_if_the_connection_lives_on() {
+    fn truncation_counts_only_if_connection_stays_open() {
         let (t, stayed, left) = (clock::now(), PeerId::random(), PeerId::random());
         let mut strikes = Strikes::new(Duration::from_secs(60));
         strikes.review(t, stayed);

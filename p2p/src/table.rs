@@ -1,4 +1,4 @@
-//! Connections by peer, and the rule by which both ends close the same duplicate.
+//! The connection table. It also breaks ties between duplicate connections, so that both ends close the same one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +10,10 @@ use crate::address::is_relayed;
 use crate::clock::Instant;
 use crate::directory::{Direction, PeerInfo};
 
-/// Pings of a connection that may fail in a row before it is closed.
+/// Number of consecutive ping failures after which a connection is closed.
 const MAX_PING_FAILURES: u32 = 2;
-/// Who looks later than this after the end of its patience slept itself, and what peers said meanwhile may lie unread.
+/// Threshold for detecting a local process pause. If a deadline is checked more than this late, this process was
+/// paused. Peers are then not blamed, because their messages may be waiting unread.
 const OWN_STALL: Duration = Duration::from_millis(250);
 
 /// One established connection.
@@ -29,9 +30,9 @@ pub(crate) struct Connection {
 struct Entry {
     connections: Vec<Connection>,
     verified: bool,
-    /// From when on its patience counts anew, after a stall of this node.
-    anew: Option<Instant>,
-    /// Given up on; its connections are being closed.
+    /// The time at which the identify timeout was restarted after a local stall.
+    restarted_at: Option<Instant>,
+    /// Whether the identify timeout has expired and the connections are being closed.
     overdue: bool,
     rtt: Option<Duration>,
 }
@@ -40,7 +41,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct Table {
     local: PeerId,
-    /// Connections closer together than a dial can take are simultaneous dials.
+    /// Connections established within this interval (the dial timeout) count as simultaneous dials.
     simultaneous: Duration,
     identify: Duration,
     peers: BTreeMap<PeerId, Entry>,
@@ -51,11 +52,13 @@ impl Table {
         Self { local, simultaneous: handshake, identify, peers: BTreeMap::new() }
     }
 
-    /// Records a connection; returns one to close if there are two now.
+    /// Records a connection. If it is a duplicate, returns the connection to close. The first matching rule applies:
     ///
-    /// Of simultaneous dials a direct one stays rather than a relayed one, else the one dialled by the smaller peer id stays, which both ends can tell. Later than a dial
-    /// can take, the newer stays: whoever dials while there is a connection has lost the old one. Of two dialled by one
-    /// side, that side alone decides.
+    /// - If the dials were not simultaneous, the newer connection is kept, because a peer redials only after losing the
+    ///   old one.
+    /// - A direct connection is preferred to a relayed one.
+    /// - If the same node dialled both connections, that node closes the newer one and the other node does nothing.
+    /// - Otherwise the connection dialled by the node with the smaller peer id is kept, which both ends can determine.
     pub(crate) fn established(&mut self, peer: PeerId, new: Connection) -> Option<ConnectionId> {
         let smaller = if self.local < peer { Direction::Outbound } else { Direction::Inbound };
         let simultaneous = self.simultaneous;
@@ -77,7 +80,7 @@ impl Table {
         closed
     }
 
-    /// Forgets a connection; returns whether it was the last of a verified peer.
+    /// Removes a connection and returns the peer's resulting state.
     pub(crate) fn closed(&mut self, peer: &PeerId, id: ConnectionId) -> Closed {
         let Some(entry) = self.peers.get_mut(peer) else { return Closed::Unknown };
         entry.connections.retain(|c| c.id != id);
@@ -89,7 +92,7 @@ impl Table {
         if verified { Closed::LastVerified } else { Closed::LastUnverified }
     }
 
-    /// The peer said it is of our chain; true the first time.
+    /// Marks a peer as identified on this chain. Returns `true` the first time.
     pub(crate) fn verify(&mut self, peer: &PeerId) -> bool {
         self.peers.get_mut(peer).is_some_and(|entry| !std::mem::replace(&mut entry.verified, true))
     }
@@ -98,7 +101,7 @@ impl Table {
         self.peers.contains_key(peer)
     }
 
-    /// The remote address of a connection to the peer that no relay carries.
+    /// Returns the remote address of a direct (not relayed) connection to the peer.
     pub(crate) fn direct_address(&self, peer: &PeerId) -> Option<&Multiaddr> {
         let addresses = self.peers.get(peer)?.connections.iter().map(|connection| &connection.address);
         addresses.rev().find(|address| !is_relayed(address))
@@ -108,7 +111,7 @@ impl Table {
         self.peers.values().filter(|e| e.verified).count()
     }
 
-    /// A ping's outcome; true when the connection is to be closed.
+    /// Records a ping result. Returns `true` if the connection should be closed.
     pub(crate) fn pinged(&mut self, peer: &PeerId, id: ConnectionId, rtt: Option<Duration>) -> bool {
         let Some(entry) = self.peers.get_mut(peer) else { return false };
         if rtt.is_some() {
@@ -119,7 +122,7 @@ impl Table {
         connection.ping_failures >= MAX_PING_FAILURES
     }
 
-    /// What is known of a verified peer; the connection in use is the first.
+    /// Returns information about an identified peer. The first connection is the active one.
     pub(crate) fn info(&self, peer: &PeerId, reserved: bool) -> Option<PeerInfo> {
         let entry = self.peers.get(peer).filter(|e| e.verified)?;
         let first = entry.connections.first()?;
@@ -133,14 +136,16 @@ impl Table {
         })
     }
 
-    /// Connected peers that did not identify themselves in time; each is named once. After a stall of this node itself their time
-    /// begins anew: a node that starts on a busy machine would give up on everybody at once.
+    /// Returns the peers whose identify timeout has expired. Each peer is returned only once.
+    ///
+    /// If the local process was paused, the timeout restarts instead. Otherwise a node starting on a busy machine would
+    /// drop all its peers.
     pub(crate) fn unidentified(&mut self, now: Instant) -> Vec<PeerId> {
         let mut late = Vec::new();
         for (peer, entry) in &mut self.peers {
             let Some(deadline) = entry.identify_by(self.identify).filter(|deadline| *deadline <= now) else { continue };
             if now.saturating_duration_since(deadline) > OWN_STALL {
-                entry.anew = Some(now);
+                entry.restarted_at = Some(now);
             } else {
                 entry.overdue = true;
                 late.push(*peer);
@@ -155,24 +160,24 @@ impl Table {
 }
 
 impl Entry {
-    /// Until when the peer has to identify itself, if it still has to.
-    fn identify_by(&self, patience: Duration) -> Option<Instant> {
+    /// Returns the peer's identify deadline, if it is still pending.
+    fn identify_by(&self, time_limit: Duration) -> Option<Instant> {
         let waiting = !self.verified && !self.overdue;
         let since = self.connections.first().filter(|_| waiting).map(|first| first.since)?;
-        Some(self.anew.map_or(since, |anew| anew.max(since)) + patience)
+        Some(self.restarted_at.map_or(since, |restarted_at| restarted_at.max(since)) + time_limit)
     }
 }
 
-/// What a closed connection leaves behind.
+/// The state of a peer after one of its connections has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Closed {
-    /// Another connection to the peer.
+    /// Another connection to the peer remains.
     OthersRemain,
-    /// Nothing; the peer had been announced.
+    /// No connection remains, and `PeerUp` had been sent for the peer.
     LastVerified,
-    /// Nothing; the peer had not been announced.
+    /// No connection remains, and the peer was never identified.
     LastUnverified,
-    /// It was not known.
+    /// The peer was not in the table.
     Unknown,
 }
 
@@ -195,9 +200,10 @@ mod tests {
     }
 
     proptest! {
-        /// Two ends see the two connections of a simultaneous dial in any order; they must close the same one.
+        /// After a simultaneous dial, both ends must close the same connection. The order in which they see the
+        /// connections must not matter.
         #[test]
-        fn both_ends_close_the_same_duplicate(order_a: bool, order_b: bool, gap_ms in 0_u64..4000) {
+        fn both_ends_close_same_duplicate(order_a: bool, order_b: bool, gap_ms in 0_u64..4000) {
             let (a, b) = (PeerId::random(), PeerId::random());
             let (t, gap) = (clock::now(), Duration::from_millis(gap_ms));
             // Connection 1 was dialled by a, connection 2 by b.
@@ -214,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn much_later_the_newer_connection_wins_whoever_dialled_it() {
+    fn newer_connection_wins_after_dial_window() {
         let (local, peer, t) = (PeerId::random(), PeerId::random(), clock::now());
         for direction in [Direction::Inbound, Direction::Outbound] {
             let mut table = Table::new(local, WINDOW, WINDOW);
@@ -226,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn unanswered_pings_close_and_an_answer_forgives() {
+    fn consecutive_ping_failures_close_connection() {
         let (peer, t, id) = (PeerId::random(), clock::now(), ConnectionId::new_unchecked(1));
         let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
         table.established(peer, connection(1, Direction::Inbound, t));
@@ -237,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_announced_once_and_only_after_it_identified_itself() {
+    fn peer_is_announced_once_after_identify() {
         let (peer, t, id) = (PeerId::random(), clock::now(), ConnectionId::new_unchecked(1));
         let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
         table.established(peer, connection(1, Direction::Inbound, t));
@@ -252,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stalls_itself_gives_the_others_their_time_again() {
+    fn local_stall_restarts_identify_timeout() {
         let (peer, t) = (PeerId::random(), clock::now());
         let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
         table.established(peer, connection(1, Direction::Inbound, t));

@@ -1,5 +1,5 @@
-//! The swarm task: the only owner of the swarm. Takes commands, reports and network events one at a time and passes
-//! each to whoever decides.
+//! The swarm task: the event loop that owns the libp2p swarm and handles commands, violation reports, network events
+//! and timers.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,56 +16,56 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::address::{ip_of, is_relayed};
+use crate::address_book::{AddressBook, split_peer};
 use crate::backoff::SplitMix;
 use crate::behaviour::{Behaviour, BehaviourEvent};
-use crate::book::{Book, split_peer};
 use crate::clock::{self, Instant};
 use crate::command::{Command, Report, Violation};
 use crate::config::{Config, Timing};
 use crate::counters::LiveNode;
 use crate::error::CommandError;
 use crate::events::{Event, Refusal};
-use crate::gossip::{self, ChainTopics, STRIKE_SCORE, Verdicts};
+use crate::gossip::{self, ChainTopics, PendingValidations, STRIKE_SCORE};
 use crate::lane::hub::Hub;
 use crate::redial::{Redial, Target};
 use crate::relays::Relays;
 use crate::strikes::Strikes;
 use crate::table::Table;
 
-/// Steps before other tasks of the thread get a turn.
+/// Number of loop iterations after which the task yields.
 const BUDGET_STEPS: u32 = 64;
-/// How long connections get to close at shutdown.
+/// Time allowed for connections to close at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
-/// How long a peer that read nothing is refused the first times: its machine may have slept.
+/// Ban duration for a peer's first few stalls. It is short because the peer's machine may only have been suspended.
 const STALLED_PAUSE: Duration = Duration::from_secs(1);
-/// How long listeners get to find their interfaces: a machine may have none.
+/// Timeout for listeners to discover network interfaces. It is needed because a machine may have none.
 const INTERFACES_MAX: Duration = Duration::from_millis(250);
-/// Peers dialled at one look for more peers.
+/// Maximum number of peers dialled per discovery round.
 const DISCOVERY_DIALS: usize = 3;
-/// Where nothing is due, the task wakes this often all the same.
+/// Maximum sleep time when no timer is pending.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3600);
 
 pub(crate) type DialOutcome = oneshot::Sender<Result<(), CommandError>>;
 
-/// What a dial under way was for.
+/// The context of a dial in progress.
 #[derive(Default)]
 pub(crate) struct Purpose {
-    /// The address target of the redial plan.
+    /// The address target in the redial schedule, if any.
     pub(crate) target: Option<Multiaddr>,
-    /// Who waits for the outcome.
+    /// The channel for reporting the result, if a caller is waiting.
     pub(crate) outcome: Option<DialOutcome>,
 }
 
-/// Everything the swarm task owns.
+/// The state of the swarm task.
 pub(crate) struct Task {
     pub(crate) swarm: Swarm<Behaviour>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) table: Table,
     pub(crate) redial: Redial,
-    pub(crate) book: Book,
+    pub(crate) book: AddressBook,
     pub(crate) relays: Relays,
     pub(crate) strikes: Strikes,
-    pub(crate) verdicts: Verdicts,
+    pub(crate) validations: PendingValidations,
     pub(crate) topics: ChainTopics,
     pub(crate) protocol_version: String,
     pub(crate) kad_protocol: libp2p::StreamProtocol,
@@ -82,7 +82,7 @@ pub(crate) struct Task {
     _ended: DropGuard,
 }
 
-/// The other ends of the task's channels, and what it shares.
+/// The channel ends and shared state that are passed to the swarm task.
 pub(crate) struct Wiring {
     pub(crate) hub: Arc<Hub>,
     pub(crate) commands: mpsc::Receiver<Command>,
@@ -95,14 +95,14 @@ pub(crate) struct Wiring {
 impl Task {
     pub(crate) fn new(config: &Config, swarm: Swarm<Behaviour>, wiring: Wiring) -> Self {
         let (timing, now) = (config.timing, clock::now());
-        let patience = timing.handshake.saturating_mul(2).saturating_add(timing.identify);
+        let time_limit = timing.handshake.saturating_mul(2).saturating_add(timing.identify);
         let mut task = Self {
             table: Table::new(*swarm.local_peer_id(), timing.handshake, timing.identify),
-            redial: Redial::new(timing.redial_first, timing.redial_max, patience, config.seed),
-            book: Book::default(),
+            redial: Redial::new(timing.redial_first, timing.redial_max, time_limit, config.seed),
+            book: AddressBook::default(),
             relays: Relays::new(&config.bootstrap),
             strikes: Strikes::new(timing.refusal),
-            verdicts: Verdicts::new(timing.verdict),
+            validations: PendingValidations::new(timing.validation),
             topics: ChainTopics::new(&config.chain),
             protocol_version: config.protocol_version(),
             kad_protocol: crate::behaviour::kad_protocol(&config.chain),
@@ -136,7 +136,7 @@ impl Task {
             (address, None) => Target::Address(address),
         };
         if !self.redial.add(now, target, None, false) {
-            tracing::warn!(%address, "too many bootstrap addresses: this one is left out");
+            tracing::warn!(%address, "too many bootstrap addresses; ignoring this one");
         }
     }
 
@@ -144,8 +144,8 @@ impl Task {
         &self.hub.counters.node
     }
 
-    /// Dials leave from the port listened at only once its listener has found an interface; earlier ones make any router look
-    /// symmetric.
+    /// Waits until the wildcard listeners have found a network interface, so that dials can reuse the listen port. An
+    /// earlier dial would use a random source port. Peers would then mistake any NAT for a symmetric NAT.
     async fn await_interfaces(&mut self, listen: &[Multiaddr]) {
         for any in listen.iter().filter_map(ip_of).filter(IpAddr::is_unspecified) {
             while !self.swarm.listeners().filter_map(ip_of).any(|ip| !ip.is_loopback() && ip.is_ipv4() == any.is_ipv4())
@@ -156,10 +156,10 @@ impl Task {
         }
     }
 
-    /// Runs until shut down.
+    /// Runs the event loop until shutdown.
     pub(crate) async fn run(mut self, listen: Vec<Multiaddr>) {
         if tokio::time::timeout(INTERFACES_MAX, self.await_interfaces(&listen)).await.is_err() {
-            tracing::debug!("a listener has found no interface yet");
+            tracing::debug!("a listener has not found a network interface yet");
         }
         let sleep = tokio::time::sleep(Duration::ZERO);
         tokio::pin!(sleep);
@@ -186,12 +186,12 @@ impl Task {
         Box::pin(self.close()).await;
     }
 
-    /// Ends the lanes, then gives the connections a moment to close in order.
+    /// Closes the lanes, then waits briefly for the connections to close gracefully.
     async fn close(mut self) {
         self.hub.close();
         let peers: Vec<_> = self.swarm.connected_peers().copied().collect();
         for peer in peers {
-            // Already gone is as good.
+            // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(peer);
         }
         let drained = async {
@@ -200,7 +200,7 @@ impl Task {
             }
         };
         if tokio::time::timeout(SHUTDOWN_GRACE, drained).await.is_err() {
-            tracing::debug!("connections were cut at shutdown");
+            tracing::debug!("some connections did not close within the shutdown grace period");
         }
     }
 
@@ -210,7 +210,7 @@ impl Task {
             self.redial.next_wakeup(),
             self.relays.next_wakeup(),
             self.strikes.next_wakeup(),
-            self.verdicts.next_wakeup(),
+            self.validations.next_wakeup(),
             self.table.next_wakeup(),
             discovery,
         ];
@@ -222,11 +222,11 @@ impl Task {
             self.dial_target(target);
         }
         self.relays.reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
-        for pending in self.verdicts.overdue(now) {
-            self.count().verdicts_missing.one();
-            self.report_verdict(&pending.message, &pending.from, gossip::Verdict::Ignore);
+        for pending in self.validations.overdue(now) {
+            self.count().validations_missing.one();
+            self.report_validation(&pending.message, &pending.from, gossip::ValidationResult::Ignore);
         }
-        for peer in self.strikes.pardoned(now) {
+        for peer in self.strikes.expired_bans(now) {
             self.swarm.behaviour_mut().refused.unblock_peer(peer);
             self.swarm.behaviour_mut().gossip.set_application_score(&peer, 0.0);
         }
@@ -244,7 +244,7 @@ impl Task {
         }
     }
 
-    /// Dials some peers that discovery has heard of, while there are fewer than wanted.
+    /// Dials random peers from the Kademlia routing table if fewer than `wanted_peers` are connected.
     fn discover(&mut self, now: Instant) {
         let period = u64::try_from(self.timing.discovery.as_millis()).unwrap_or(u64::MAX);
         let pause_ms = (period / 2).saturating_add(self.rng.below(period));
@@ -252,7 +252,7 @@ impl Task {
         if self.table.verified_count() >= self.wanted_peers {
             return;
         }
-        // With nobody known there is nobody to ask; bootstrap is being dialled all the while.
+        // This fails if no peers are known yet. The bootstrap addresses are redialled independently.
         let _ = self.swarm.behaviour_mut().kad.bootstrap();
         let mut known = Vec::new();
         for bucket in self.swarm.behaviour_mut().kad.kbuckets() {
@@ -278,7 +278,7 @@ impl Task {
         }
     }
 
-    /// Dials a peer at all addresses that are known of it, unless it is being dialled or is connected without a relay.
+    /// Dials a peer at all known addresses, unless a dial is in progress or a direct connection exists.
     pub(crate) fn dial_peer(&mut self, peer: PeerId) {
         if self.table.direct_address(&peer).is_some() {
             return;
@@ -287,7 +287,7 @@ impl Task {
         let mut options = DialOpts::peer_id(peer).condition(PeerCondition::NotDialing);
         if !relayed.is_empty() && !self.table.is_connected(&peer) && !self.redial.is_reserved(&peer) {
             if addresses.is_empty() {
-                // One relay after the other: each says at once when it does not have the peer.
+                // Try the relays sequentially. Each fails immediately if the peer has no reservation there.
                 options = options.override_dial_concurrency_factor(NonZeroU8::MIN);
             }
             addresses.extend(self.relays.circuits());
@@ -301,7 +301,7 @@ impl Task {
             Ok(()) => {
                 self.dials.insert(id, purpose);
             }
-            // The dial or connection in the way will have an outcome of its own.
+            // A dial or connection already exists and reports its own result.
             Err(DialError::DialPeerConditionFalse(_)) => {
                 if let Some(outcome) = purpose.outcome {
                     let _ = outcome.send(Ok(()));
@@ -332,14 +332,15 @@ impl Task {
     fn on_report(&mut self, report: Report) {
         let now = clock::now();
         match report.violation {
-            // All its streams say so at the same time, and some after it was refused for it.
+            // Ignore duplicate reports. Each of the peer's streams reports the same stall, and some reports arrive
+            // after the ban.
             Violation::Stalled if self.strikes.is_refused(&report.peer) || !self.table.is_connected(&report.peer) => {}
             Violation::Stalled => {
                 self.count().stalled.one();
                 self.strikes.refuse_silent(now, report.peer, STALLED_PAUSE);
                 self.disconnect(report.peer, Refusal::Stalled);
             }
-            Violation::Garbage | Violation::Unexpected | Violation::Misconduct => self.strike(now, report.peer),
+            Violation::Garbage | Violation::Unexpected | Violation::Misbehaviour => self.strike(now, report.peer),
             Violation::Truncated if self.table.is_connected(&report.peer) => self.strikes.review(now, report.peer),
             Violation::Truncated => {}
         }
@@ -354,19 +355,19 @@ impl Task {
         }
     }
 
-    /// Disconnects a peer and refuses it for a while.
+    /// Disconnects a peer and bans it temporarily.
     pub(crate) fn refuse(&mut self, now: Instant, peer: PeerId, reason: Refusal) {
         self.strikes.refuse(now, peer);
         self.disconnect(peer, reason);
     }
 
     fn disconnect(&mut self, peer: PeerId, reason: Refusal) {
-        tracing::info!(%peer, ?reason, "peer is disconnected and refused for a while");
+        tracing::info!(%peer, ?reason, "disconnected and temporarily banned peer");
         self.swarm.behaviour_mut().refused.block_peer(peer);
         self.tell(Event::PeerRefused { peer, reason });
     }
 
-    /// Tells the application, if it keeps up.
+    /// Sends an event to the application, or drops and counts it if the queue is full.
     pub(crate) fn tell(&self, event: Event) {
         if self.events.try_send(event).is_err() {
             self.count().events_dropped.one();

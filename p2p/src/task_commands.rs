@@ -1,27 +1,27 @@
-//! What the swarm task makes of commands.
+//! Command handling in the swarm task.
 
 use bytes::Bytes;
 use libp2p::kad::Mode;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::{Multiaddr, PeerId};
 
-use crate::book::split_peer;
+use crate::address_book::split_peer;
 use crate::clock;
 use crate::command::Command;
 use crate::error::{CommandError, PublishError};
-use crate::gossip::{self, MAX_GOSSIP_BYTES, Token, Verdict};
+use crate::gossip::{self, MAX_GOSSIP_BYTES, Token, ValidationResult};
 use crate::redial::Target;
 use crate::task::{DialOutcome, Purpose, Task};
 use crate::transport;
 
 impl Task {
-    /// A caller that no longer waits for an outcome is no fault, hence the ignored sends.
+    /// Handles a command. Send errors are ignored, because the caller may have stopped waiting.
     pub(crate) fn on_command(&mut self, command: Command) {
         match command {
             Command::Connect(peer) => self.dial_peer(peer),
             Command::Dial { address, outcome } => self.dial_address(address, outcome),
             Command::AddAddress { peer, address } => {
-                self.swarm.behaviour_mut().places.expect_from(peer, &address);
+                self.swarm.behaviour_mut().inbound_slots.expect_from(peer, &address);
                 self.book.add(peer, split_peer(address).0);
             }
             Command::Reserve { peer, addresses } => self.reserve(peer, addresses),
@@ -36,7 +36,7 @@ impl Task {
             }
             Command::ListenAtRelays(is_wanted) => {
                 self.relays.wants_reservations = is_wanted;
-                // Who can't be dialled is of no use to others' searches.
+                // A node that cannot be dialled is useless as a Kademlia server.
                 self.swarm.behaviour_mut().kad.set_mode(Some(if is_wanted { Mode::Client } else { Mode::Server }));
             }
             Command::Subscribe { topic, outcome } => {
@@ -51,13 +51,13 @@ impl Task {
                 let published = self.publish(topic, &data);
                 if let Err(error) = &published {
                     self.count().publish_failures.one();
-                    tracing::debug!(error = %error, "gossip was not published");
+                    tracing::debug!(error = %error, "failed to publish gossip message");
                 }
                 if let Some(outcome) = outcome {
                     let _ = outcome.send(published);
                 }
             }
-            Command::Validate { token, verdict } => self.validate(token, verdict),
+            Command::Validate { token, validation } => self.validate(token, validation),
         }
     }
 
@@ -80,13 +80,13 @@ impl Task {
             return;
         }
         for address in addresses {
-            self.swarm.behaviour_mut().places.expect_from(peer, &address);
+            self.swarm.behaviour_mut().inbound_slots.expect_from(peer, &address);
             self.book.add(peer, split_peer(address).0);
         }
         self.swarm.behaviour_mut().limits.bypass_peer_id(&peer);
         let connected = self.table.direct_address(&peer).map(|_| peer);
         if !self.redial.add(clock::now(), Target::Peer(peer), connected, true) {
-            tracing::warn!(%peer, "too many reserved peers: this one is left out");
+            tracing::warn!(%peer, "too many reserved peers; this one will not be redialled");
         }
         self.refresh(&peer);
     }
@@ -98,7 +98,7 @@ impl Task {
             return Err(CommandError::Topic { topic: name });
         }
         if let Err(error) = behaviour.set_topic_params(topic, gossip::topic_score()) {
-            tracing::warn!(%error, "topic is not scored");
+            tracing::warn!(%error, "failed to set topic score parameters");
         }
         Ok(())
     }
@@ -112,14 +112,14 @@ impl Task {
         published.map(|_| ()).map_err(PublishError::Gossip)
     }
 
-    fn validate(&mut self, token: Token, verdict: Verdict) {
-        let Some(pending) = self.verdicts.take(token) else {
-            self.count().verdicts_late.one();
+    fn validate(&mut self, token: Token, validation: ValidationResult) {
+        let Some(pending) = self.validations.take(token) else {
+            self.count().validations_late.one();
             return;
         };
-        if verdict == Verdict::Reject {
+        if validation == ValidationResult::Reject {
             self.count().gossip_rejected.one();
         }
-        self.report_verdict(&pending.message, &pending.from, verdict);
+        self.report_validation(&pending.message, &pending.from, validation);
     }
 }

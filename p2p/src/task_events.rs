@@ -1,25 +1,25 @@
-//! What the swarm task makes of network events.
+//! Network event handling in the swarm task.
 
 use libp2p::gossipsub::{self, MessageId};
 use libp2p::swarm::{ConnectionId, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, relay};
 
 use crate::address::{is_credible, is_relayed, through_any_relay};
+use crate::address_book::split_peer;
 use crate::behaviour::BehaviourEvent;
-use crate::book::split_peer;
 use crate::clock;
 use crate::directory::Direction;
 use crate::events::{EVENT_RESERVE, Event, Refusal};
-use crate::gossip::Verdict;
-use crate::remote::Standing;
+use crate::gossip::ValidationResult;
+use crate::remote::PeerClass;
 use crate::table::{Closed, Connection};
 use crate::task::Task;
 
-/// Addresses taken from one peer's word about itself.
-const MAX_TOLD_ADDRESSES: usize = 8;
-/// Connected peers, for each wanted one, from which on discovery is told of no more.
+/// Maximum number of advertised listen addresses accepted from one peer.
+const MAX_ADVERTISED_ADDRESSES: usize = 8;
+/// No more peers are added to Kademlia once the number of connected peers reaches this multiple of `wanted_peers`.
 const DISCOVERY_PEERS_PER_WANTED: usize = 2;
-/// Of a foreign peer's word, how much is shown.
+/// A peer from another chain has its protocol version truncated to this many characters in events and logs.
 const MAX_SHOWN_CHARS: usize = 80;
 
 impl Task {
@@ -46,7 +46,7 @@ impl Task {
             }
             SwarmEvent::NewListenAddr { address, .. } => {
                 if self.swarm.behaviour().relay.is_enabled() && !is_relayed(&address) {
-                    // A reservation that names no address of its relay is refused by who asked for it.
+                    // Relay clients reject a reservation that contains no relay address.
                     self.swarm.add_external_address(address.clone());
                 }
                 self.publish_listening();
@@ -112,7 +112,7 @@ impl Task {
         self.strikes.disconnected(&peer);
     }
 
-    /// Brings the shared view of a peer up to date.
+    /// Updates a peer's entry in the shared directory.
     pub(crate) fn refresh(&self, peer: &PeerId) {
         if let Some(info) = self.table.info(peer, self.redial.is_reserved(peer)) {
             self.hub.directory.update(*peer, |shown| *shown = info);
@@ -135,7 +135,7 @@ impl Task {
                 self.on_gossip(propagation_source, &message_id, message);
             }
             BehaviourEvent::Gossip(gossipsub::Event::SlowPeer { peer_id, .. }) => {
-                tracing::debug!(peer = %peer_id, "gossip to a slow peer was dropped");
+                tracing::debug!(peer = %peer_id, "dropped gossip messages for a slow peer");
             }
             _ => {}
         }
@@ -162,14 +162,20 @@ impl Task {
         }
     }
 
-    /// Takes in where a peer that is connected from `remote` says it listens.
+    /// Records a peer's advertised listen addresses. `remote` is the observed address of its connection.
     fn note_addresses(&mut self, peer: PeerId, remote: &Multiaddr, info: identify::Info) {
-        // Discovery looks around at each peer it is told of: enough is enough.
-        let has_room = self.table.verified_count() < self.wanted_peers.saturating_mul(DISCOVERY_PEERS_PER_WANTED);
-        let serves_discovery = has_room && info.protocols.contains(&self.kad_protocol);
-        // Keys cost nothing, and the book forgets nobody.
-        let is_kept = self.hub.standings.of(&peer) >= Standing::Member;
-        for address in info.listen_addrs.into_iter().filter(|told| is_credible(told, remote)).take(MAX_TOLD_ADDRESSES) {
+        // Each peer added to Kademlia triggers further lookups, so stop adding once enough are connected.
+        let has_capacity = self.table.verified_count() < self.wanted_peers.saturating_mul(DISCOVERY_PEERS_PER_WANTED);
+        let serves_discovery = has_capacity && info.protocols.contains(&self.kad_protocol);
+        // Store addresses only for registered peers. The address book never evicts a peer, so a Sybil attack with free
+        // identities could otherwise fill it.
+        let is_kept = self.hub.classifier.of(&peer) >= PeerClass::Member;
+        for address in info
+            .listen_addrs
+            .into_iter()
+            .filter(|advertised| is_credible(advertised, remote))
+            .take(MAX_ADVERTISED_ADDRESSES)
+        {
             let (address, _) = split_peer(address);
             if is_kept {
                 self.book.add(peer, address.clone());
@@ -183,20 +189,20 @@ impl Task {
     fn on_gossip(&mut self, from: PeerId, id: &MessageId, message: gossipsub::Message) {
         let room = self.events.capacity() > EVENT_RESERVE;
         let name = self.topics.name(&message.topic).map(str::to_owned);
-        let token = name.as_ref().filter(|_| room).and_then(|_| self.verdicts.add(clock::now(), id.clone(), from));
+        let token = name.as_ref().filter(|_| room).and_then(|_| self.validations.add(clock::now(), id.clone(), from));
         let (Some(topic), Some(token)) = (name, token) else {
             self.count().gossip_dropped.one();
-            self.report_verdict(id, &from, Verdict::Ignore);
+            self.report_validation(id, &from, ValidationResult::Ignore);
             return;
         };
         self.count().gossip_received.one();
         self.tell(Event::Gossip { topic, from, data: message.data.into(), token });
     }
 
-    pub(crate) fn report_verdict(&mut self, id: &MessageId, from: &PeerId, verdict: Verdict) {
-        let known = self.swarm.behaviour_mut().gossip.report_message_validation_result(id, from, verdict.into());
+    pub(crate) fn report_validation(&mut self, id: &MessageId, from: &PeerId, validation: ValidationResult) {
+        let known = self.swarm.behaviour_mut().gossip.report_message_validation_result(id, from, validation.into());
         if !known {
-            self.count().verdicts_late.one();
+            self.count().validations_late.one();
         }
     }
 }

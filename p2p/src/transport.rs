@@ -1,4 +1,4 @@
-//! What carries the bytes: sockets or memory, always encrypted by Noise and multiplexed by Yamux.
+//! The transport stack: TCP or in-memory sockets, always with Noise encryption and Yamux multiplexing.
 
 use std::io;
 use std::net::TcpListener;
@@ -16,9 +16,10 @@ use crate::address::{ip_of, port_of};
 use crate::config::{Config, TransportKind};
 use crate::error::SpawnError;
 
-/// Streams of one connection, both directions: the lanes' and the protocols'.
+/// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
 const MAX_STREAMS_PER_CONNECTION: usize = 256;
-/// A silent connection is probed after so long, so often, so many times: seven seconds until it is given up.
+/// Idle time before the first TCP keepalive probe. With the probe settings below, a dead connection is detected after
+/// seven seconds.
 const PROBE_AFTER: Duration = Duration::from_secs(4);
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 const PROBES: u32 = 3;
@@ -37,8 +38,8 @@ pub(crate) fn build(config: &Config, circuits: relay::client::Transport) -> Resu
 fn net(keypair: &Keypair, timeout: Duration) -> Result<Carrier, SpawnError> {
     let sockets = || {
         tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(|socket, _| {
-            if let Err(error) = watch_path(&socket.0) {
-                tracing::debug!(%error, "only pings will tell when this connection is dead");
+            if let Err(error) = enable_keepalive(&socket.0) {
+                tracing::debug!(%error, "failed to enable TCP keepalive; relying on pings to detect a dead connection");
             }
             socket
         })
@@ -46,16 +47,19 @@ fn net(keypair: &Keypair, timeout: Duration) -> Result<Carrier, SpawnError> {
     match dns::tokio::Transport::system(sockets()) {
         Ok(named) => secured(keypair, timeout, named),
         Err(error) => {
-            // A machine without a resolver configuration can still speak to addresses.
-            tracing::warn!(%error, "no DNS: addresses by name cannot be dialled");
+            // A machine without a resolver configuration can still dial IP addresses.
+            tracing::warn!(%error, "DNS is unavailable; host names cannot be dialled");
             secured(keypair, timeout, sockets())
         }
     }
 }
 
-/// Has the kernel end a connection whose path is gone, as after sleep or a change of address, and keep a router's mapping of an idle one.
-/// Pings this frequent would give up on a busy process; its kernel answers for it as long as its buffers have room.
-fn watch_path(socket: &tokio::net::TcpStream) -> io::Result<()> {
+/// Enables TCP keepalive, which detects a dead network path (after a suspend or an address change) and keeps NAT
+/// mappings alive.
+///
+/// Keepalive is used instead of frequent libp2p pings, which would time out when the peer's process is busy. Keepalive
+/// probes are answered by the peer's kernel as long as its buffers have space.
+fn enable_keepalive(socket: &tokio::net::TcpStream) -> io::Result<()> {
     if socket.peer_addr()?.ip().is_loopback() {
         return Ok(());
     }
@@ -97,8 +101,10 @@ where
     Ok(sockets.upgrade(Version::V1Lazy).authenticate(noise).multiplex(yamux).timeout(timeout).boxed())
 }
 
-/// Starts to listen. libp2p binds with SO_REUSEPORT, by which two processes of one user would share a port and each
-/// get half of its connections; so an ordinary socket has to find the port free first.
+/// Checks that the port is free, then starts listening.
+///
+/// The check is needed because libp2p binds with `SO_REUSEPORT`. Two processes of one user could otherwise share a
+/// port, and each would receive half of the connections.
 pub(crate) fn listen<B: NetworkBehaviour>(
     swarm: &mut Swarm<B>,
     address: Multiaddr,

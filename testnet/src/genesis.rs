@@ -1,12 +1,12 @@
-//! The genesis of a local network: its founders, its people, its tables.
+//! Builds the genesis of a local testnet: validators, user accounts, parameters and region tables.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, anyhow};
-use mesh30k_ledger::features::governance::Office;
+use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
-use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisOffice, GenesisPools};
+use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operators::Operators;
@@ -16,54 +16,55 @@ use mesh30k_ledger::types::{ChainId, NodeId, Region, TimeMs, Uftns};
 
 use crate::size::Size;
 
-/// Name of the chain of every local network; the genesis tells them apart.
+/// Chain id of every local testnet. Networks are distinguished by their genesis hash.
 pub const CHAIN: &str = "mesh30k-local";
-/// Agents a sector takes: two sectors of four nodes for 600 agents on 8 nodes.
+/// Agents per sector. The default 600 agents on 8 nodes form two sectors of four nodes.
 const SECTOR_CAPACITY: u64 = 300;
-/// How long a vote stays open here, milliseconds: long enough to be seen, short enough to be watched.
+/// Voting period in milliseconds: long enough to observe, but short enough for the demo.
 const VOTING_MS: u64 = 5_000;
-/// How long a passed vote waits here, milliseconds.
+/// Delay before a passed proposal takes effect, in milliseconds.
 const TIMELOCK_MS: u64 = 2_000;
-/// Registrations a validator sponsors in a minute here: all nodes of a local network start at once.
+/// Maximum number of registrations that a validator sponsors per minute. It is high because all local nodes start at
+/// once.
 const SPONSORED_PER_MINUTE: u64 = 1_000;
-/// In a crowd everybody is ready this much earlier, milliseconds: getting ready takes both cores of the machine for a second, and at T
-/// they are for those who release.
-const CROWD_HOLD_MARGIN_MS: u64 = 1_000;
-/// What a user owns at the beginning; users hold the votes.
+/// Extra lead time for `hold` events in large testnets, in milliseconds. Preparing all agents saturates a two-core
+/// machine for a second. The margin lets that finish before the target time.
+const LARGE_HOLD_MARGIN_MS: u64 = 1_000;
+/// Opening balance of each user. Users hold most of the voting power.
 const USER_BALANCE: Uftns = Uftns::ftns(1_000_000);
-/// What the operator owns: fees, and a vote.
+/// Opening balance of the operator, for fees and a vote.
 const OPERATOR_BALANCE: Uftns = Uftns::ftns(100_000);
-/// What a validator owns: it pays for the newcomers it sponsors.
+/// Opening balance of each validator, used to sponsor new nodes.
 const VALIDATOR_BALANCE: Uftns = Uftns::ftns(1_000);
-/// What the fund for access discounts and the pool for green discounts begin with.
+/// Opening balance of the access fund and of the carbon pool, which pay for discounts.
 const POOL_BALANCE: Uftns = Uftns::ftns(10_000);
-/// No path mints above it.
+/// Hard limit on the token supply.
 const SUPPLY_CAP: Uftns = Uftns::ftns(1_000_000_000);
 
-/// A validator as the genesis registers it.
+/// A validator in the genesis.
 #[derive(Clone, Debug)]
 pub struct Founder {
-    /// Key of its account; signs its host batches too.
+    /// The account key, which also signs the node's heartbeats.
     pub account: PublicKey,
-    /// Key it votes with.
+    /// The key that signs consensus votes.
     pub validator: PublicKey,
-    /// What it would say of itself when registering.
+    /// The node's registration data.
     pub registration: NodeRegistration,
 }
 
-/// Somebody with an account.
+/// A user account in the genesis.
 #[derive(Clone, Debug)]
 pub struct Person {
-    /// The account's key.
+    /// The account's public key.
     pub key: PublicKey,
-    /// Where they are, attested.
+    /// The user's attested region.
     pub region: Option<Region>,
 }
 
-/// Puts a genesis together; `operator` alone freezes and thaws.
+/// Builds a genesis in which `operator` is the only key that can freeze and thaw.
 ///
 /// # Errors
-/// When an embedded table can't be read or the parts contradict each other.
+/// Fails if an embedded table cannot be read or the genesis is inconsistent.
 pub fn compose(
     time: TimeMs,
     founders: &[Founder],
@@ -86,10 +87,10 @@ pub fn compose(
         registration: founder.registration.clone(),
         renewable_ppm: 0,
     });
-    // On a local network the founders watch over each other.
-    let offices = founders.iter().flat_map(|founder| {
+    // On a local testnet, every genesis validator is also an oracle, a reviewer and a guardian.
+    let roles = founders.iter().flat_map(|founder| {
         let account = KeyPolicy::single(founder.account).account();
-        [Office::Oracle, Office::Reviewer, Office::Guardian].map(|office| GenesisOffice { office, account })
+        [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian].map(|role| GenesisRole { role, account })
     });
     let genesis = Genesis {
         chain: ChainId::new(CHAIN).map_err(|error| anyhow!("{error}"))?,
@@ -102,21 +103,23 @@ pub fn compose(
         regions: tables::regions()?,
         pools: GenesisPools { access_fund: POOL_BALANCE, carbon_pool: POOL_BALANCE, treasury: Uftns::ZERO },
         supply_cap: SUPPLY_CAP,
-        offices: offices.collect(),
+        roles: roles.collect(),
     };
-    genesis.initial_changes().context("the genesis of the local network contradicts itself")?;
+    genesis.initial_changes().context("the local testnet's genesis is invalid")?;
     Ok(genesis)
 }
 
-/// A node's agents share one sector, so a sector must take at least those of the largest node, the first.
+/// Returns the testnet's parameters. A node's agents cannot be split across sectors, so the sector capacity must fit
+/// the largest node (node 1).
 fn parameters(size: Size) -> Parameters {
     Parameters(BTreeMap::from([
         (Parameter::SectorCapacity, SECTOR_CAPACITY.max(u64::from(size.agents_of(1)))),
-        (Parameter::HoldMarginMs, if size.is_crowd() { CROWD_HOLD_MARGIN_MS } else { 0 }),
+        (Parameter::HoldMarginMs, if size.is_large() { LARGE_HOLD_MARGIN_MS } else { 0 }),
         (Parameter::VotingMs, VOTING_MS),
         (Parameter::TimelockMs, TIMELOCK_MS),
         (Parameter::SponsoredPerMinute, SPONSORED_PER_MINUTE),
-        // All nodes share one address and one owner: registering costs them nothing, and nobody has to serve first.
+        // Disable the Sybil defences, because all nodes share one address and owner. Registration is free and new hosts
+        // have no probation.
         (Parameter::RegistrationTries, 0),
         (Parameter::RegistrationsPerPrefix, 0),
         (Parameter::RegistrationPrice, 0),
@@ -124,10 +127,10 @@ fn parameters(size: Size) -> Parameters {
     ]))
 }
 
-/// A region by its two letters.
+/// Parses a two-letter region code.
 ///
 /// # Errors
-/// Anything else than two capital letters.
+/// Fails unless the input is two upper-case letters.
 pub fn region(letters: &str) -> Result<Region> {
     letters.parse().map_err(|error| anyhow!("{error}"))
 }
@@ -160,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn two_founders_and_two_users_begin_a_chain() {
+    fn genesis_is_valid_and_survives_json_round_trip() {
         let genesis = example(75);
         assert!(!genesis.initial_changes().unwrap().is_empty());
         assert_eq!(genesis.validators.0.len(), 2);
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_users_alone_reach_the_quorum() {
+    fn single_user_reaches_quorum() {
         let genesis = example(75);
         let total: u64 = genesis.accounts.iter().map(|account| account.balance.0).sum();
         let quorum = u128::from(total) * u128::from(genesis.parameters.get(Parameter::QuorumPpm)) / 1_000_000;
@@ -177,19 +180,19 @@ mod tests {
     }
 
     #[test]
-    fn a_sector_takes_the_largest_node() {
+    fn sector_capacity_fits_largest_node() {
         assert_eq!(example(75).parameters.get(Parameter::SectorCapacity), 300);
         assert_eq!(example(900).parameters.get(Parameter::SectorCapacity), 900);
     }
 
     #[test]
-    fn a_crowd_is_ready_earlier() {
+    fn large_testnet_gets_extra_hold_margin() {
         let margin = |nodes| parameters(Size::new(nodes, 1, 3_000).unwrap()).get(Parameter::HoldMarginMs);
-        assert_eq!((margin(8), margin(32), margin(33)), (0, 0, CROWD_HOLD_MARGIN_MS));
+        assert_eq!((margin(8), margin(32), margin(33)), (0, 0, LARGE_HOLD_MARGIN_MS));
     }
 
     #[test]
-    fn the_tables_come_from_public_data_with_their_sources() {
+    fn region_tables_include_data_and_sources() {
         let regions = example(75).regions;
         assert_eq!(regions.intensities_mg_per_kwh.get(&region("US").unwrap()), Some(&410_390));
         assert!(regions.access_list.contains(&region("BD").unwrap()));
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founder_twice_is_refused() {
+    fn duplicate_validator_is_rejected() {
         let result = compose(TimeMs(1), &[founder(1), founder(1)], key(50), &[], Size::new(2, 2, 2).unwrap());
         assert!(result.is_err());
     }

@@ -1,4 +1,4 @@
-//! The node processes of a local network: started a few at a time, watched, stopped together.
+//! Process supervisor for a local testnet: starts the nodes in stages, monitors them and stops them together.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -8,46 +8,48 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use anyhow::{Context as _, Result, anyhow};
-use mesh30k_runtime::supervise::EXIT_BROKEN;
+use mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE;
 use rustix::process::Signal;
 
 use crate::layout::{Layout, NodeLayout};
-pub use crate::process::Environment;
 use crate::process::NodeProcess;
+pub use crate::process::ResourceProfile;
 
-/// Nodes that are started and have not joined, at most: a hundred that all start at one instant on two cores keep each other
-/// from joining for minutes.
+/// Maximum number of nodes that may be joining at the same time. If 100 nodes start at once on two cores, joining takes
+/// minutes.
 pub const STARTING_MAX: usize = 12;
-/// Lines of a dead node's log that are shown.
+/// Number of log lines shown when a node exits.
 const TAIL_LINES: usize = 12;
-/// Bytes of it that are read.
+/// Number of bytes read from the end of the log.
 const TAIL_BYTES: u64 = 16 * 1_024;
 
-/// All nodes, in order of their number. Dropping it kills them.
+/// All node processes, in node order. Dropping it kills them.
 #[derive(Debug)]
 pub struct Fleet {
     processes: Vec<NodeProcess>,
     program: PathBuf,
-    /// Nodes that are not started yet, the next one first.
+    /// Queue of nodes that have not been started yet.
     waiting: VecDeque<NodeLayout>,
-    environment: Environment,
+    environment: ResourceProfile,
 }
 
 impl Fleet {
-    /// Starts the first nodes of `layout`, at most [`STARTING_MAX`], with `program node run --config FILE`; the others wait for
-    /// [`Self::start_waiting`]. Call both on the main thread: the nodes die with the thread that started them.
+    /// Starts up to [`STARTING_MAX`] nodes of `layout` with `program node run --config FILE`. [`Self::start_waiting`]
+    /// starts the rest.
+    ///
+    /// Call both on the main thread, because a node is killed when the thread that started it exits.
     ///
     /// # Errors
-    /// When a process can't be started; those already started are stopped.
+    /// Fails if a process cannot be started. Any processes already started are stopped.
     pub fn start(layout: &Layout, program: &Path) -> Result<Self> {
-        Self::start_in(layout, program, Environment::Lean)
+        Self::start_in(layout, program, ResourceProfile::Lean)
     }
 
-    /// As [`Self::start`], each node with so much of the machine.
+    /// Like [`Self::start`], with the given resource profile.
     ///
     /// # Errors
-    /// As [`Self::start`].
-    pub fn start_in(layout: &Layout, program: &Path, environment: Environment) -> Result<Self> {
+    /// Same as [`Self::start`].
+    pub fn start_in(layout: &Layout, program: &Path, environment: ResourceProfile) -> Result<Self> {
         let processes = Vec::with_capacity(layout.nodes.len());
         let waiting = layout.nodes.iter().cloned().collect();
         let mut fleet = Self { processes, program: program.to_owned(), waiting, environment };
@@ -55,10 +57,11 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Starts nodes that wait, as long as no more than [`STARTING_MAX`] are on their way into the mesh; `joined` are in it.
+    /// Starts queued nodes, up to a limit of [`STARTING_MAX`] concurrent joins. `joined` is the number of nodes that
+    /// have already joined.
     ///
     /// # Errors
-    /// When a process can't be started.
+    /// Fails if a process cannot be started.
     pub fn start_waiting(&mut self, joined: usize) -> Result<()> {
         while self.processes.len() < joined.saturating_add(STARTING_MAX)
             && let Some(node) = self.waiting.pop_front()
@@ -68,10 +71,10 @@ impl Fleet {
         Ok(())
     }
 
-    /// Starts a node again that ended or was killed.
+    /// Restarts a node that exited or was killed.
     ///
     /// # Errors
-    /// There is no such node, or it can't be started.
+    /// Fails if the node does not exist or cannot be started.
     pub fn restart(&mut self, node: &NodeLayout) -> Result<()> {
         let process = self.run(node)?;
         let place = (node.number as usize).checked_sub(1).and_then(|at| self.processes.get_mut(at));
@@ -79,29 +82,29 @@ impl Fleet {
         Ok(())
     }
 
-    /// Starts those again that were killed or broke down, as a service manager would, and says so of each. A node that was told to leave
-    /// stays away, as does one that refuses to start.
+    /// Restarts crashed or killed nodes, like a service manager, and returns a message for each. Nodes that were asked
+    /// to stop, or that refuse to start, are not restarted.
     ///
     /// # Errors
-    /// When a process can't be started.
+    /// Fails if a process cannot be started.
     pub fn restart_crashed(&mut self, layout: &Layout) -> Result<Vec<String>> {
         let mut said = Vec::new();
         for node in &layout.nodes {
             if let Some(status) = self.process_mut(node.number).and_then(NodeProcess::ended).filter(is_crash) {
                 self.restart(node)?;
-                said.push(format!("{} ended ({status}) and was started again.", node.name));
+                said.push(format!("{} exited ({status}) and was restarted.", node.name));
             }
         }
         Ok(said)
     }
 
     fn run(&self, node: &NodeLayout) -> Result<NodeProcess> {
-        let config = node.config.to_str().ok_or_else(|| anyhow!("{:?} is not UTF-8", node.config))?;
+        let config = node.config.to_str().ok_or_else(|| anyhow!("path {:?} is not valid UTF-8", node.config))?;
         let base = ["node", "run", "--config", config];
         let arguments: Vec<String> =
             base.iter().chain(self.environment.settings()).map(|argument| (*argument).to_owned()).collect();
         NodeProcess::start_in(self.environment, &node.name, &self.program, &arguments, &node.log)
-            .with_context(|| format!("starting {}", self.program.display()))
+            .with_context(|| format!("cannot start {}", self.program.display()))
     }
 
     #[must_use]
@@ -109,32 +112,32 @@ impl Fleet {
         &self.processes
     }
 
-    /// The process of node `number` (from 1), for fault tests.
+    /// Returns the process of node `number` (starting at 1), for fault injection.
     pub fn process_mut(&mut self, number: u32) -> Option<&mut NodeProcess> {
         self.processes.get_mut((number as usize).checked_sub(1)?)
     }
 
-    /// Names of the nodes that ended by themselves.
+    /// Returns the names of the nodes that have exited.
     pub fn ended(&mut self) -> Vec<String> {
         self.processes.iter_mut().filter_map(|node| node.ended().map(|_| node.name().to_owned())).collect()
     }
 
-    /// Nothing as long as every node runs.
+    /// Checks that every node is still running.
     ///
     /// # Errors
-    /// The first node that ended, how, and the last lines of its log.
+    /// Returns the name, exit status and last log lines of the first node that has exited.
     pub fn check(&mut self) -> Result<()> {
         for node in &mut self.processes {
             if let Some(status) = node.ended() {
                 let tail = tail(node.log()).unwrap_or_default();
                 let log = node.log().display();
-                return Err(anyhow!("{} ended ({status}); the last lines of {log}:\n{tail}", node.name()));
+                return Err(anyhow!("{} exited ({status}); last lines of {log}:\n{tail}", node.name()));
             }
         }
         Ok(())
     }
 
-    /// Asks all to leave and waits; true when all left by themselves within the bound.
+    /// Sends SIGTERM to all nodes and waits. Returns true if all shut down cleanly before the timeout.
     pub fn stop(&mut self) -> bool {
         for node in &self.processes {
             node.signal(Signal::TERM);
@@ -146,7 +149,7 @@ impl Fleet {
         all_left
     }
 
-    /// Peak resident memory of each node, KiB; a process that is gone has none.
+    /// Returns each node's peak resident memory in KiB, or `None` for a process that has exited.
     #[must_use]
     pub fn peak_rss_kib(&self) -> Vec<Option<u64>> {
         self.processes.iter().map(|node| peak_rss_kib(node.pid())).collect()
@@ -155,17 +158,17 @@ impl Fleet {
 
 fn is_crash(status: &ExitStatus) -> bool {
     let asked = [Signal::TERM.as_raw(), Signal::INT.as_raw()];
-    status.code() == Some(EXIT_BROKEN) || status.signal().is_some_and(|signal| !asked.contains(&signal))
+    status.code() == Some(EXIT_CRITICAL_FAILURE) || status.signal().is_some_and(|signal| !asked.contains(&signal))
 }
 
-/// `VmHWM` of a process, KiB.
+/// Reads `VmHWM` of a process, in KiB.
 fn peak_rss_kib(pid: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// The last lines of a file, indented.
+/// Returns the last lines of a file, indented.
 fn tail(path: &Path) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
@@ -185,10 +188,10 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_node_that_dies_early_is_named_with_its_log() {
+    fn early_exit_reports_node_and_log() {
         let home = tempfile::tempdir().unwrap();
         let layout = Layout::create(home.path(), Size::new(2, 1, 2).unwrap()).unwrap();
-        // `sh node run --config FILE` finds no script called `node`, says so and ends.
+        // `sh node run --config FILE` prints an error and exits, because there is no script named `node`.
         let mut fleet = Fleet::start(&layout, Path::new("/bin/sh")).unwrap();
         let mut refusal = None;
         for _ in 0..500 {
@@ -204,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_start_a_few_at_a_time_and_all_of_them_in_the_end() {
+    fn nodes_start_in_stages() {
         let home = tempfile::tempdir().unwrap();
         let nodes = STARTING_MAX + 3;
         let size = Size::new(nodes, 1, u32::try_from(nodes).unwrap()).unwrap();
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_lines_are_shown() {
+    fn tail_returns_only_last_lines() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("log");
         let lines: Vec<String> = (0..5_000).map(|number| format!("line {number}")).collect();
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_has_a_peak() {
+    fn reads_peak_memory_of_own_process() {
         assert!(peak_rss_kib(std::process::id()).unwrap() > 0);
     }
 }

@@ -1,12 +1,12 @@
-//! The folder of one local network: who there is, where everything lies, what each node is told.
+//! The directory of a local testnet: keys, genesis and node configurations.
 //!
 //! ```text
-//! DIR/lock              held by the driver that uses the folder; its process id inside
-//! DIR/layout.json       who there is; there once everything else is
-//! DIR/genesis.json      for everybody, and for offline verification
-//! DIR/network.json      for whoever joins from outside: `mesh30k join DIR/network.json`
-//! DIR/keys/             operator and users, encrypted; DIR/passphrase opens them
-//! DIR/node-1/           configuration, log and data directory of a node
+//! DIR/lock              lock held by the supervisor process; contains its pid
+//! DIR/layout.json       the list of nodes; written last
+//! DIR/genesis.json      the genesis, used by all nodes and for offline verification
+//! DIR/network.json      for external nodes: `mesh30k join DIR/network.json`
+//! DIR/keys/             encrypted operator and user keys; unlocked by DIR/passphrase
+//! DIR/node-1/           a node's configuration, log and data directory
 //! ```
 
 use std::fs::{self, File, OpenOptions};
@@ -32,116 +32,121 @@ use crate::genesis::{self, Founder, Person};
 use crate::ports::Ports;
 use crate::size::Size;
 
-/// The key that freezes, thaws and starts events.
+/// Name of the operator key, which signs freezes, thaws and events.
 pub const OPERATOR: &str = "operator";
-/// The users of a local network and where they are: one outside the access list, one inside.
+/// Names and regions of the test users. Bob's region is on the access list; Alice's is not.
 pub const USERS: [(&str, &str); 2] = [("alice", "DE"), ("bob", "BD")];
-/// Where the nodes' power comes from: large countries of all continents, over and over.
+/// Grid regions assigned to the nodes in round-robin order: large countries from all continents.
 const REGIONS: [&str; 20] = [
     "US", "DE", "KE", "IN", "BR", "JP", "ZA", "FR", "GB", "AU", "SE", "MX", "NG", "PL", "CA", "ID", "EG", "ES", "KR",
     "CL",
 ];
-/// Nodes a newcomer meets first.
+/// Number of bootstrap nodes.
 const BOOTSTRAP_NODES: usize = 4;
-/// Seed of node 1's agents; each node adds its number, so that no two host the same agents.
+/// Base seed for agents. Each node adds its number, so that every node hosts different agents.
 const AGENT_SEED: u32 = 30_000;
-/// Random bytes of the passphrase.
+/// Number of random bytes in the passphrase.
 const PASSPHRASE_BYTES: usize = 24;
-/// Blocks behind others from which on a newcomer to a crowd begins with a certified snapshot. The last to join would else carry out
-/// the registrations of all others first, which is half a minute of both cores for a hundred.
+/// Snapshot threshold for large testnets: a joining node that is this many blocks behind starts from a snapshot.
+/// Otherwise the last nodes to join would replay all earlier registrations. For 100 nodes on two cores, that takes 30
+/// s.
 const SNAPSHOT_AFTER_BLOCKS: i64 = 8;
-/// Least bound on a node's peers: every node of the network, and some guests.
+/// Minimum value of `p2p.max_peers`. It leaves room for all testnet nodes and some external ones.
 const PEERS_MIN: u32 = 64;
 
-/// One node.
+/// The paths, addresses and settings of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeLayout {
-    /// Its number here, from 1; validators come first and have the same number on the ledger.
+    /// Node number, starting at 1. Validators come first, and their number is also their ledger node id.
     pub number: u32,
-    /// Its name, also its folder's.
+    /// The node's name, which is also the name of its directory.
     pub name: String,
-    /// Its data directory.
+    /// Path of the data directory.
     pub data_dir: PathBuf,
-    /// Its configuration file.
+    /// Path of the configuration file.
     pub config: PathBuf,
-    /// Where its output goes.
+    /// Path of the log file.
     pub log: PathBuf,
-    /// Address of its HTTP API.
+    /// Listen address of the HTTP API.
     pub api: SocketAddr,
-    /// Port of its links to other nodes.
+    /// Listen port for peer connections.
     pub p2p_port: u16,
-    /// Where its power comes from.
+    /// Region of the power grid that the node uses.
     pub region: Region,
-    /// Agents it hosts.
+    /// Number of agents that the node hosts.
     pub agents: u32,
-    /// Its address with its identity.
+    /// The node's multiaddress, including its peer id.
     pub address: String,
 }
 
 impl NodeLayout {
-    /// Base address of its HTTP API.
+    /// Returns the base URL of the HTTP API.
     #[must_use]
     pub fn api_url(&self) -> String {
         format!("http://{}", self.api)
     }
 }
 
-/// A local network, written to disk and not yet started.
+/// A local testnet on disk, ready to be started.
 #[derive(Debug)]
 pub struct Layout {
-    /// Its folder.
+    /// The testnet's directory.
     pub dir: PathBuf,
-    /// How large it is.
+    /// Numbers of nodes, validators and agents.
     pub size: Size,
     pub nodes: Vec<NodeLayout>,
-    /// Its beginning.
+    /// The genesis of the testnet's ledger.
     pub genesis: Genesis,
-    /// Keeps others out of the folder.
+    /// Exclusive lock on the directory.
     _lock: File,
 }
 
-/// What `layout.json` holds.
+/// The contents of `layout.json`.
 #[derive(Serialize, Deserialize)]
-struct Kept {
-    /// Configurations name files in it.
+struct LayoutFile {
+    /// The directory in which the testnet was created. Node configurations contain absolute paths into it, so it cannot
+    /// be moved.
     dir: PathBuf,
     size: Size,
     nodes: Vec<NodeLayout>,
 }
 
 impl Layout {
-    /// Lays a network out in `dir`, which must be empty or not there yet. All ports are any free ones.
+    /// Creates a testnet in `dir`, which must be empty or absent, using arbitrary free ports.
     ///
     /// # Errors
-    /// When the folder is in use or holds something else, or can't be written, or no ports are free.
+    /// Fails if the directory is locked, not empty or not writable, or if no ports are free.
     pub fn create(dir: &Path, size: Size) -> Result<Self> {
         Self::create_with(dir, size, Ports::free)
     }
 
-    /// As [`Self::create`], for the network that people talk to: its first node's API is where they look for it, if that
-    /// port is free.
+    /// Like [`Self::create`], for interactive use: the first node gets the default API port if it is free.
     ///
     /// # Errors
-    /// As [`Self::create`].
-    pub fn create_for_people(dir: &Path, size: Size) -> Result<Self> {
+    /// Same as [`Self::create`].
+    pub fn create_interactive(dir: &Path, size: Size) -> Result<Self> {
         Self::create_with(dir, size, Ports::default_api)
     }
 
-    /// The network that was laid out in `dir` before, to go on with it; none where there is none.
+    /// Loads an existing testnet from `dir`. Returns `None` if there is none.
     ///
     /// # Errors
-    /// When the folder is in use, or what is there can't be read.
+    /// Fails if the directory is locked or its files cannot be read.
     pub fn resume(dir: &Path) -> Result<Option<Self>> {
         let path = layout_file(dir);
         if !path.exists() {
             return Ok(None);
         }
         let lock = claim(dir)?;
-        let read = |path: &Path| fs::read(path).with_context(|| format!("reading {}", path.display()));
-        let damaged = |path: &Path| format!("{} is damaged; choose another --dir", path.display());
-        let kept: Kept = serde_json::from_slice(&read(&path)?).with_context(|| damaged(&path))?;
+        let read = |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+        let damaged = |path: &Path| format!("{} is corrupt; choose another --dir", path.display());
+        let kept: LayoutFile = serde_json::from_slice(&read(&path)?).with_context(|| damaged(&path))?;
         if kept.dir != dir {
-            bail!("the network in {} was made in {}; move it back", dir.display(), kept.dir.display());
+            bail!(
+                "the testnet in {} was created in {} and cannot be moved; move it back",
+                dir.display(),
+                kept.dir.display()
+            );
         }
         let beginning = genesis_file(dir);
         let genesis = serde_json::from_slice(&read(&beginning)?).with_context(|| damaged(&beginning))?;
@@ -152,12 +157,12 @@ impl Layout {
         let is_used = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
         if is_used && datadir::holder(dir).is_none() {
             bail!(
-                "{} is not empty; a testnet begins in an empty folder: delete it or choose another --dir",
+                "{} is not empty; a new testnet needs an empty directory, so delete it or choose another --dir",
                 dir.display()
             );
         }
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        made.with_context(|| format!("making folder {}", dir.display()))?;
+        made.with_context(|| format!("cannot create directory {}", dir.display()))?;
         let lock = claim(dir)?;
         let mut ports = Ports::default();
         let nodes = (1..=size.nodes).map(|number| {
@@ -165,7 +170,7 @@ impl Layout {
             Draft::make(dir, number, size, api, ports.free()?)
         });
         let drafts = nodes.collect::<Result<Vec<_>>>()?;
-        let people = People::make(dir)?;
+        let people = UserKeys::make(dir)?;
         let founders: Vec<Founder> = drafts.iter().take(size.validators as usize).map(|d| d.founder.clone()).collect();
         let genesis = genesis::compose(TimeMs(wall_ms()), &founders, people.operator, &people.users, size)?;
         let nodes = drafts.into_iter().map(|draft| draft.node).collect();
@@ -174,10 +179,10 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Gives these parameters the values of a public network, before any node has started.
+    /// Resets these parameters to their public-network defaults. Call it before starting any node.
     ///
     /// # Errors
-    /// When the folder can't be written.
+    /// Fails if the directory is not writable.
     pub fn use_defaults(&mut self, parameters: &[Parameter]) -> Result<()> {
         self.genesis.parameters.0.retain(|parameter, _| !parameters.contains(parameter));
         self.write()
@@ -188,38 +193,38 @@ impl Layout {
         genesis_file(&self.dir)
     }
 
-    /// The file for whoever joins from outside.
+    /// Returns the path of the network file that external nodes use to join.
     #[must_use]
     pub fn network_file(&self) -> PathBuf {
         self.dir.join("network.json")
     }
 
-    /// Folder of the operator's and the users' keys.
+    /// Returns the directory of the operator and user keys.
     #[must_use]
     pub fn keys_dir(&self) -> PathBuf {
         keys_dir(&self.dir)
     }
 
-    /// What opens them.
+    /// Returns the path of the passphrase file that unlocks the keys.
     #[must_use]
     pub fn passphrase_file(&self) -> PathBuf {
         passphrase_file(&self.dir)
     }
 
-    /// The key called `name` of the operator or a user.
+    /// Decrypts the operator or user key called `name`.
     ///
     /// # Errors
-    /// When there is none, or the passphrase file does not open it.
+    /// Fails if the key does not exist or the passphrase is wrong.
     pub fn unlock(&self, name: &str) -> Result<SecretKey> {
         let passphrase = Passphrase::from_file(&self.passphrase_file())?;
         let name: KeyName = name.parse()?;
         Ok(SecretKey::from_seed(*Keystore::new(self.keys_dir()).unlock(&name, &passphrase)?.seed()))
     }
 
-    /// Writes its files, or anew after a change; no node may have run yet.
+    /// Writes or rewrites the testnet's files. Call it only before any node has run.
     ///
     /// # Errors
-    /// When they can't be written.
+    /// Fails if a file cannot be written.
     pub fn write(&self) -> Result<()> {
         write(&self.genesis_file(), &serde_json::to_vec_pretty(&self.genesis)?)?;
         let entry =
@@ -229,8 +234,8 @@ impl Layout {
         network.sign(&self.unlock(OPERATOR)?)?;
         write(&self.network_file(), network.to_json().as_bytes())?;
         self.nodes.iter().try_for_each(|node| write(&node.config, self.config_of(node)?.as_bytes()))?;
-        let kept = Kept { dir: self.dir.clone(), size: self.size, nodes: self.nodes.clone() };
-        // Last: with it the network is complete.
+        let kept = LayoutFile { dir: self.dir.clone(), size: self.size, nodes: self.nodes.clone() };
+        // Write this file last, because it marks the testnet as complete.
         write(&layout_file(&self.dir), &serde_json::to_vec_pretty(&kept)?)
     }
 
@@ -240,7 +245,9 @@ impl Layout {
 
     fn config_of(&self, node: &NodeLayout) -> Result<String> {
         let path = |path: &Path| {
-            path.to_str().map(|text| Value::Text(text.to_owned())).ok_or_else(|| anyhow!("{path:?} is not UTF-8"))
+            path.to_str()
+                .map(|text| Value::Text(text.to_owned()))
+                .ok_or_else(|| anyhow!("path {path:?} is not valid UTF-8"))
         };
         let others = self.bootstrap().filter(|address| *address != node.address).map(str::to_owned).collect();
         let peers = PEERS_MIN.max(self.size.nodes.saturating_mul(2));
@@ -255,19 +262,19 @@ impl Layout {
             ("agents.count", Value::Integer(i64::from(node.agents))),
             ("agents.replay", Value::Bool(true)),
             ("agents.seed", Value::Integer(i64::from(AGENT_SEED.saturating_add(node.number)))),
-            // All nodes share this machine's cores; one task at a time keeps each of them small.
+            // All nodes share this machine's cores, so run one task at a time to limit each node's resource use.
             ("tasks.parallel", Value::Integer(1)),
             ("harness.enabled", Value::Bool(true)),
             ("log.format", Value::Text("human".to_owned())),
         ];
-        if self.size.is_crowd() {
+        if self.size.is_large() {
             settings.push(("ledger.snapshot_after_blocks", Value::Integer(SNAPSHOT_AFTER_BLOCKS)));
         }
-        compose(&settings).with_context(|| format!("composing the configuration of {}", node.name))
+        compose(&settings).with_context(|| format!("cannot generate the configuration of {}", node.name))
     }
 }
 
-/// A node with what the genesis must know of it.
+/// A node's layout together with its genesis entry.
 struct Draft {
     node: NodeLayout,
     founder: Founder,
@@ -309,21 +316,21 @@ impl Draft {
     }
 }
 
-/// Public halves of the keys of people.
-struct People {
+/// The public keys of the operator and the users.
+struct UserKeys {
     operator: PublicKey,
     users: Vec<Person>,
 }
 
-impl People {
+impl UserKeys {
     fn make(dir: &Path) -> Result<Self> {
         let mut secret = [0_u8; PASSPHRASE_BYTES];
-        getrandom::fill(&mut secret).map_err(|error| anyhow!("no random bytes for a passphrase: {error}"))?;
+        getrandom::fill(&mut secret).map_err(|error| anyhow!("cannot generate a random passphrase: {error}"))?;
         let text = hex::encode(secret);
         let path = passphrase_file(dir);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         let written = file.and_then(|mut file| writeln!(file, "{text}"));
-        written.with_context(|| format!("writing {}", path.display()))?;
+        written.with_context(|| format!("cannot write {}", path.display()))?;
         let (keystore, passphrase) = (Keystore::new(keys_dir(dir)), Passphrase::new(text)?);
         let create = |name: &str| -> Result<PublicKey> {
             let name: KeyName = name.parse()?;
@@ -335,11 +342,11 @@ impl People {
     }
 }
 
-/// Takes a folder, as long as the file is open.
+/// Locks the directory until the returned file is closed.
 fn claim(dir: &Path) -> Result<File> {
     datadir::lock(dir).map_err(|error| match error {
         DataDirError::InUse { pid, .. } => anyhow!(
-            "a testnet runs in {}{}; stop it with `mesh30k testnet down`, or choose another --dir",
+            "a testnet is already running in {}{}; stop it with `mesh30k testnet down`, or choose another --dir",
             dir.display(),
             pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default()
         ),
@@ -368,7 +375,7 @@ fn listen_address(port: u16) -> String {
 }
 
 fn write(path: &Path, content: &[u8]) -> Result<()> {
-    fs::write(path, content).with_context(|| format!("writing {}", path.display()))
+    fs::write(path, content).with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]
@@ -384,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_what_nodes_and_newcomers_read() {
+    fn written_files_load_correctly() {
         let home = tempfile::tempdir().unwrap();
         let layout = create(&home.path().join("net"), 3, 2, 31);
         let genesis: Genesis = serde_json::from_slice(&fs::read(layout.genesis_file()).unwrap()).unwrap();
@@ -402,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_a_validator_is_registered_with_is_the_one_on_its_disk() {
+    fn genesis_store_id_matches_data_directory() {
         let home = tempfile::tempdir().unwrap();
         let layout = create(home.path(), 2, 1, 2);
         let opened = DataDir::open(&layout.nodes[0].data_dir).unwrap();
@@ -410,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn the_passphrase_file_opens_every_key_and_is_nobody_elses() {
+    fn passphrase_file_unlocks_keys_and_is_private() {
         let home = tempfile::tempdir().unwrap();
         let layout = create(home.path(), 1, 1, 1);
         let operator = layout.unlock(OPERATOR).unwrap().public();
@@ -423,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn no_two_nodes_share_a_port() {
+    fn node_ports_are_unique() {
         let home = tempfile::tempdir().unwrap();
         let layout = create(home.path(), 6, 3, 6);
         let ports: BTreeSet<u16> = layout.nodes.iter().flat_map(|node| [node.api.port(), node.p2p_port]).collect();
@@ -431,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_in_use_is_refused_naming_the_pid() {
+    fn locked_directory_error_names_pid() {
         let home = tempfile::tempdir().unwrap();
         let size = Size::new(1, 1, 1).unwrap();
         let running = create(home.path(), 1, 1, 1);
@@ -444,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_network_is_taken_up_as_it_was() {
+    fn stopped_testnet_resumes_unchanged() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("net");
         assert!(Layout::resume(&dir).unwrap().is_none() && !dir.exists());
@@ -459,7 +466,7 @@ mod tests {
         let moved = home.path().join("moved");
         fs::rename(&dir, &moved).unwrap();
         assert!(Layout::resume(&moved).unwrap_err().to_string().contains("move it back"));
-        // One that was never finished is none.
+        // A directory without `layout.json` is incomplete and is not resumed.
         fs::remove_file(layout_file(&moved)).unwrap();
         assert!(Layout::resume(&moved).unwrap().is_none());
     }

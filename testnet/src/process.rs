@@ -1,4 +1,4 @@
-//! Child processes of a local testnet: started from this very binary, never left behind.
+//! Node child processes of a local testnet. They never outlive their parent.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -10,13 +10,13 @@ use std::time::Duration;
 use mesh30k_runtime::supervise::die_with_parent;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a node may take to leave cleanly before it is killed.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pace at which a leaving process is looked at.
-const LEAVE_POLL: Duration = Duration::from_millis(20);
+/// Time allowed for a graceful shutdown before the node is killed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Polling interval while waiting for a process to exit.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Many nodes share one machine, and each should hold only what it uses: glibc's allocator keeps one arena and gives memory back soon, and one worker
-/// thread a node is enough where there are more nodes than cores.
+/// Environment variables that reduce a node's resource use when many nodes share a machine. The glibc allocator uses
+/// one arena and returns memory early. One worker thread per node is enough when there are more nodes than cores.
 const LEAN: [(&str, &str); 5] = [
     ("MALLOC_ARENA_MAX", "1"),
     ("MALLOC_MMAP_THRESHOLD_", "65536"),
@@ -25,38 +25,38 @@ const LEAN: [(&str, &str); 5] = [
     ("TOKIO_WORKER_THREADS", "1"),
 ];
 
-/// What a process may take of the machine.
+/// The resource profile of a node process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Environment {
-    /// As little as it needs: many of them share the machine.
+pub enum ResourceProfile {
+    /// Minimal memory and threads, for many nodes on one machine.
     #[default]
     Lean,
-    /// What it takes by itself, as a node that has a machine of its own.
-    Roomy,
+    /// Normal resource use, for a node that runs on its own machine.
+    Dedicated,
 }
 
-impl Environment {
+impl ResourceProfile {
     fn variables(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Lean => &LEAN,
-            Self::Roomy => &[],
+            Self::Dedicated => &[],
         }
     }
 
-    /// What `node run` is told besides its configuration.
+    /// Returns the extra arguments for `node run`.
     #[must_use]
     pub fn settings(self) -> &'static [&'static str] {
         match self {
             Self::Lean => &[],
-            Self::Roomy => &["--set", "ledger.memtable_mib=64", "--set", "ledger.block_cache_mib=64"],
+            Self::Dedicated => &["--set", "ledger.memtable_mib=64", "--set", "ledger.block_cache_mib=64"],
         }
     }
 }
 
-/// A child that can't be started, or ended otherwise than asked.
+/// An error while starting a child process.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// The operating system refused.
+    /// A system call failed.
     #[error("{name}: {action} failed")]
     Io {
         name: String,
@@ -66,7 +66,7 @@ pub enum ProcessError {
     },
 }
 
-/// One running node process.
+/// A running node process.
 #[derive(Debug)]
 pub struct NodeProcess {
     name: String,
@@ -75,22 +75,22 @@ pub struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts `program arguments..`, its output going to `log`.
+    /// Starts `program` with `arguments` and appends its output to `log`.
     ///
-    /// The child gets a death signal bound to this process, so that no node outlives a driver that was itself killed.
+    /// The child gets a parent-death signal, so it exits even if this process is killed.
     ///
     /// # Errors
-    /// [`ProcessError`] when the log can't be made or the program can't be started.
+    /// Returns [`ProcessError`] if the log cannot be opened or the program cannot be started.
     pub fn start(name: &str, program: &Path, arguments: &[String], log: &Path) -> Result<Self, ProcessError> {
-        Self::start_in(Environment::Lean, name, program, arguments, log)
+        Self::start_in(ResourceProfile::Lean, name, program, arguments, log)
     }
 
-    /// As [`Self::start`], with so much of the machine.
+    /// Like [`Self::start`], with the given resource profile.
     ///
     /// # Errors
-    /// As [`Self::start`].
+    /// Same as [`Self::start`].
     pub fn start_in(
-        environment: Environment,
+        environment: ResourceProfile,
         name: &str,
         program: &Path,
         arguments: &[String],
@@ -108,12 +108,12 @@ impl NodeProcess {
         Self::start_writing(environment, name, program, arguments, log, output.map(Stdio::from))
     }
 
-    /// As [`Self::start_in`], with a standard output and a standard error of the caller's; `log` is only noted.
+    /// Like [`Self::start_in`], but the caller supplies stdout and stderr. `log` is stored but not opened.
     ///
     /// # Errors
-    /// [`ProcessError`] when the program can't be started.
+    /// Returns [`ProcessError`] if the program cannot be started.
     pub fn start_writing(
-        environment: Environment,
+        environment: ResourceProfile,
         name: &str,
         program: &Path,
         arguments: &[String],
@@ -125,7 +125,7 @@ impl NodeProcess {
         for (variable, value) in environment.variables() {
             command.env(variable, value);
         }
-        // Ctrl-C in the terminal is for the driver, which then stops its nodes in order.
+        // Use a separate process group, so that Ctrl-C reaches only the supervisor, which then stops the nodes cleanly.
         command.process_group(0);
         die_with_parent(&mut command);
         let child = command.spawn().map_err(|source| ProcessError::Io {
@@ -136,54 +136,54 @@ impl NodeProcess {
         Ok(Self { name: name.to_owned(), log: log.to_owned(), child })
     }
 
-    /// Its name, for messages.
+    /// Returns the name used in messages.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Where its output goes.
+    /// Returns the path of the log file.
     #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// Its process id.
+    /// Returns the process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, if it did.
+    /// Returns the exit status, or `None` if the process is still running.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Kills it without warning (SIGKILL) and waits until it is gone: what a fault test wants.
+    /// Kills the process with SIGKILL and waits for it to exit. Used for fault injection.
     pub fn kill(&mut self) {
-        // Both fail only when the process is gone already, which is what was asked for.
+        // These calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Sends a signal.
+    /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         if let Some(pid) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
-            // Fails only when the process is gone already.
+            // This fails only if the process has already exited.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Asks it to leave (SIGTERM); kills it when it has not within the bound. True when it left by itself.
+    /// Sends SIGTERM, and SIGKILL after a timeout. Returns true if the process shut down cleanly.
     pub fn stop(&mut self) -> bool {
         self.signal(Signal::TERM);
         let mut waited = Duration::ZERO;
-        while waited < LEAVE_TIMEOUT {
+        while waited < SHUTDOWN_TIMEOUT {
             if let Some(status) = self.ended() {
                 return status.success() || status.signal() == Some(Signal::TERM.as_raw());
             }
-            thread::sleep(LEAVE_POLL);
-            waited += LEAVE_POLL;
+            thread::sleep(EXIT_POLL_INTERVAL);
+            waited += EXIT_POLL_INTERVAL;
         }
         self.kill();
         false

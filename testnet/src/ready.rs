@@ -1,13 +1,13 @@
-//! Waiting until the mesh has formed, and saying what is still missing.
+//! Readiness check: waits until the mesh is ready and reports what is still missing.
 
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use mesh30k_api::client::ApiClient;
 use mesh30k_api::mesh::MeshTree;
 use mesh30k_api::status::Status;
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::visible;
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_terminal::Console;
@@ -16,32 +16,35 @@ use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::stop::StopFlag;
 
-/// Least pace at which nodes that are not ready are asked, and so much longer for each node: asking costs them time.
+/// Minimum polling interval. The interval grows by `POLL_PER_NODE` for each node, because polling costs the nodes CPU
+/// time.
 const POLL: Duration = Duration::from_millis(150);
 const POLL_PER_NODE: Duration = Duration::from_millis(10);
-/// How long one of them may take to answer.
+/// Timeout for one status request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long forming may take, and so much longer for each node.
+/// Base startup timeout. Each node adds `DEADLINE_PER_NODE_US`.
 const DEADLINE_US: u64 = 90_000_000;
 const DEADLINE_PER_NODE_US: u64 = 5_000_000;
-/// Least time between two lines of progress where there is no bar.
+/// Minimum interval between progress lines when there is no progress bar.
 const LINE_PACE_US: u64 = 1_000_000;
 
-/// A mesh that has formed.
+/// The state of a mesh that has become ready.
 #[derive(Debug)]
 pub struct Ready {
-    /// From the start of the first process to the last node's readiness, milliseconds.
+    /// Time from the start of the first process until the last node was ready, in milliseconds.
     pub ready_ms: u64,
-    /// The tree as the first node sees it.
+    /// The sectors and clusters, as reported by the first node.
     pub tree: MeshTree,
-    /// Every node's status when it became ready.
+    /// Each node's status at the time it became ready.
     pub statuses: Vec<Status>,
 }
 
-/// Waits until every node is ready and the tree is whole. `started_us` is [`monotonic_us`] of the first process's start.
+/// Waits until every node is ready, all agents are registered and all roles are filled. `started_us` is the
+/// [`monotonic_us`] time at which the first process started.
 ///
 /// # Errors
-/// When a node dies, somebody asks to stop, or it takes too long: then with everything that is missing.
+/// Fails if a node exits, the user interrupts the wait, or the timeout expires. A timeout error lists everything that
+/// is missing.
 pub fn wait(fleet: &mut Fleet, layout: &Layout, console: &Console, stop: &StopFlag, started_us: u64) -> Result<Ready> {
     let clients: Vec<ApiClient> =
         layout.nodes.iter().map(|node| ApiClient::with_timeout(&node.api_url(), ANSWER_TIMEOUT)).collect();
@@ -52,12 +55,13 @@ pub fn wait(fleet: &mut Fleet, layout: &Layout, console: &Console, stop: &StopFl
     loop {
         stop.check()?;
         fleet.check()?;
-        // Those that were not started yet can't answer.
+        // Poll only the nodes that have been started.
         let started = fleet.processes().len();
         ask(clients.get(..started).unwrap_or(&clients), &mut statuses);
         fleet.start_waiting(statuses.iter().flatten().filter(|status| has_joined(status)).count())?;
         let is_each_ready = statuses.iter().all(is_ready);
-        // Asked once, not of everybody: the first node asks the voters of each sector it does not keep.
+        // It is enough to fetch the topology from the first node. If it does not replicate a sector, it queries that
+        // sector's voters.
         let tree = clients.first().filter(|_| is_each_ready).and_then(|first| first.mesh_tree().ok());
         let missing = missing(&statuses, tree.as_ref(), layout.size.agents);
         let elapsed_us = monotonic_us().saturating_sub(started_us);
@@ -71,14 +75,14 @@ pub fn wait(fleet: &mut Fleet, layout: &Layout, console: &Console, stop: &StopFl
         }
         if elapsed_us > deadline_us {
             progress.finish();
-            return Err(anyhow!("the mesh did not form within {} s: {}", deadline_us / 1_000_000, missing.join("; ")));
+            return Err(anyhow!("the mesh was not ready within {} s: {}", deadline_us / 1_000_000, missing.join("; ")));
         }
         progress.show(elapsed_us, statuses.iter().filter(|status| is_ready(status)).count() as u64, &missing);
         stop.pause(pace)?;
     }
 }
 
-/// On the ledger, and all its parts run.
+/// Returns true if the node is registered on the ledger and is hosting agents.
 fn has_joined(status: &Status) -> bool {
     status.node.is_some() && status.hosted_agents > 0
 }
@@ -87,34 +91,34 @@ fn is_ready(status: &Option<Status>) -> bool {
     status.as_ref().is_some_and(|status| status.not_ready.is_empty())
 }
 
-/// Asks those that were not ready when last asked, all at once.
+/// Fetches the status of all nodes that are not yet ready, in parallel.
 fn ask(clients: &[ApiClient], statuses: &mut [Option<Status>]) {
     thread::scope(|scope| {
         for (client, status) in clients.iter().zip(statuses).filter(|(_, status)| !is_ready(status)) {
-            // What a node said last still tells more than that it is too busy to answer now.
+            // If a node is too busy to respond, keep its previous status for the progress report.
             scope.spawn(|| *status = client.status().ok().or_else(|| status.take()));
         }
     });
 }
 
-/// Everything that is not there yet, in words; empty when the mesh has formed.
+/// Describes each readiness condition that is not met. The list is empty when the mesh is ready.
 fn missing(statuses: &[Option<Status>], tree: Option<&MeshTree>, agents: u32) -> Vec<String> {
     let mut missing = Vec::new();
     for (number, status) in (1..).zip(statuses) {
         match status {
-            None => missing.push(format!("node-{number}: does not answer yet")),
+            None => missing.push(format!("node-{number}: not responding yet")),
             Some(status) if status.not_ready.is_empty() => {}
             Some(status) => missing.push(format!("node-{number}: {}", status.not_ready.join(", "))),
         }
     }
     let Some(tree) = tree else {
         if missing.is_empty() {
-            missing.push("node-1: does not show the mesh".to_owned());
+            missing.push("node-1: mesh topology not available yet".to_owned());
         }
         return missing;
     };
     let placed: usize = tree.sectors.iter().map(|sector| sector.agents).sum();
-    // There may be guests with more.
+    // Allow more agents than expected, because external nodes may have added some.
     if placed < agents as usize {
         missing.push(format!("{placed} of {agents} agents registered"));
     }
@@ -125,12 +129,12 @@ fn missing(statuses: &[Option<Status>], tree: Option<&MeshTree>, agents: u32) ->
     let leaderless: BTreeSet<String> =
         clusters.filter(|cluster| cluster.lead.is_none()).map(|cluster| cluster.cluster.to_string()).collect();
     if let Some(first) = leaderless.first() {
-        missing.push(format!("{} clusters without a lead, the first is {first}", leaderless.len()));
+        missing.push(format!("{} clusters have no cluster lead yet (first: {first})", leaderless.len()));
     }
     missing
 }
 
-/// A bar on a terminal, a line a second elsewhere.
+/// Shows a progress bar on a terminal, and otherwise prints at most one line per second.
 struct Progress<'a> {
     console: &'a Console,
     bar: indicatif::ProgressBar,
@@ -166,10 +170,11 @@ impl<'a> Progress<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use mesh30k_api::mesh::{ClusterRow, SectorRow};
     use mesh30k_api::status::{DiskRow, ProtocolRow};
     use mesh30k_ledger::types::{ClusterId, Hash, Height, NodeId, SectorId, TimeMs};
+
+    use super::*;
 
     fn status(not_ready: &[&str]) -> Option<Status> {
         Some(Status {
@@ -192,13 +197,13 @@ mod tests {
             halted: None,
             protocol: ProtocolRow::default(),
             disk: DiskRow::default(),
-            pool: 0,
+            mempool: 0,
             hosted_agents: 0,
             health: Default::default(),
-            duties: Vec::new(),
-            key_figures: Default::default(),
+            background_jobs: Vec::new(),
+            slis: Default::default(),
             replay: String::new(),
-            troubles: Vec::new(),
+            alerts: Vec::new(),
             not_ready: not_ready.iter().map(|&reason| reason.to_owned()).collect(),
             warnings: Vec::new(),
             freezes: Vec::new(),
@@ -222,21 +227,21 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_mesh_misses_nothing() {
+    fn ready_mesh_reports_nothing_missing() {
         let whole = tree(Some(NodeId(1)), Some(NodeId(2)));
         assert!(missing(&[status(&[])], Some(&whole), 30).is_empty());
     }
 
     #[test]
-    fn each_gap_is_named() {
+    fn reports_each_unmet_condition() {
         let statuses = [None, status(&["not registered", "no coordinator"])];
         let named = missing(&statuses, None, 30);
-        assert_eq!(named, ["node-1: does not answer yet", "node-2: not registered, no coordinator"]);
+        assert_eq!(named, ["node-1: not responding yet", "node-2: not registered, no coordinator"]);
         let named = missing(&[status(&[])], Some(&tree(None, None)), 31);
         let expected = [
             "30 of 31 agents registered",
             "sector 0: no coordinator yet",
-            "1 clusters without a lead, the first is 0-0",
+            "1 clusters have no cluster lead yet (first: 0-0)",
         ];
         assert_eq!(named, expected);
     }

@@ -1,4 +1,4 @@
-//! The run as one object, for programs: counts, not rates.
+//! Machine-readable results of the demo, as raw counts.
 
 use serde::Serialize;
 
@@ -8,41 +8,41 @@ use crate::demo::freeze::FreezeDrill;
 use crate::demo::task::TaskRun;
 use crate::demo::vote::VoteRun;
 
-/// What `--json` prints as its last line. A step that failed before it had a result is null.
+/// The object that `--json` prints on the last line. A step that failed before producing a result is null.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    /// From the start of the first process until the mesh had formed, milliseconds.
+    /// Time from the start of the first process until the mesh was ready, in milliseconds.
     pub ready_ms: u64,
-    /// Node processes.
+    /// Number of node processes.
     pub nodes: u32,
-    /// Agents of all nodes.
+    /// Total number of agents.
     pub agents: u32,
-    /// Sectors of the tree.
+    /// Number of sectors.
     pub sectors: usize,
     pub validators: u32,
-    /// How the delays of the agents come about, in words.
+    /// Description of how agent delays are generated.
     pub replay: String,
-    /// In the order they ran.
+    /// The cascades, in the order they ran.
     pub cascades: Vec<Cascade>,
     pub task: Option<TaskRun>,
     pub vote: Option<VoteRun>,
     pub freeze: Option<FreezeDrill>,
-    /// Last final block that any node knew.
+    /// Highest final block height reported by any node.
     pub final_height: Option<u64>,
-    /// Peak resident memory of the largest node, KiB.
+    /// Highest peak resident memory of any node, in KiB.
     pub peak_rss_kib_max: Option<u64>,
-    /// What did not hold, as `step: reason`; empty when everything did.
+    /// Failed checks, as `step: reason`; empty if all passed.
     pub failures: Vec<String>,
 }
 
 impl Report {
-    /// Adds what the closing step saw.
+    /// Adds the results of the final step.
     pub fn close(&mut self, closing: &Closing) {
         self.final_height = Some(closing.final_height);
         self.peak_rss_kib_max = closing.peak_rss_kib_max;
     }
 
-    /// Notes what did not hold in a step.
+    /// Records the failed checks of a step.
     pub fn fail(&mut self, step: &str, reasons: &[String]) {
         self.failures.extend(reasons.iter().map(|reason| format!("{step}: {reason}")));
     }
@@ -50,13 +50,14 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::demo::cascades::Score;
-    use mesh30k_core::event::Strategy;
+    use mesh30k_arrival_core::event::Strategy;
     use serde_json::Value;
 
+    use super::*;
+    use crate::demo::cascades::Score;
+
     #[test]
-    fn the_object_has_every_promised_field() {
+    fn json_has_all_documented_fields() {
         let report = Report {
             cascades: vec![Cascade::new(Strategy::Hold, Score::default(), 0, 0, 0)],
             task: Some(TaskRun::default()),
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_names_its_step() {
+    fn failure_names_its_step() {
         let mut report = Report::default();
         report.fail("vote", &["not executed".to_owned()]);
         assert_eq!(report.failures, ["vote: not executed"]);

@@ -1,50 +1,51 @@
-//! `mesh30k testnet sim`: the mesh's own machines under a virtual clock, and what came of each strategy.
+//! The `mesh30k testnet sim` command: runs the simulator and prints the results of each strategy.
 
 use std::path::PathBuf;
 use std::thread::available_parallelism;
 
 use anyhow::{Context as _, Result, bail};
+pub use mesh30k_sim::Scenario;
+pub use mesh30k_sim::StrategyKind;
 use mesh30k_sim::{Cause, Counts, Miss, SimConfig, SimReport, StrategyReport};
-pub use mesh30k_sim::{Scenario, StrategyKind};
 
 use mesh30k_terminal::{Console, grouped, millis, percent};
 
-/// From this size on strategies run one after the other, for memory.
+/// With at least this many agents, strategies run sequentially to limit memory use.
 const LARGE_MESH: u32 = 200_000;
-const MISSES_TOLD: usize = 24;
+const MISSES_SHOWN: usize = 24;
 
-/// What `testnet sim` was asked for.
+/// Options of `testnet sim`.
 #[derive(Clone, Debug)]
 pub struct SimOptions {
     pub agents: u32,
     pub waves: u32,
-    /// Seed of everything random.
+    /// Seed for all randomness.
     pub seed: u64,
-    /// What goes wrong.
+    /// The fault scenario.
     pub scenario: Scenario,
-    /// Files of delays that replace embedded ones; they imply the replayed scenario.
+    /// Delay files that replace the embedded data. They imply the replayed scenario.
     pub delays: Vec<PathBuf>,
-    /// What is compared; empty for everything.
+    /// Strategies to compare; empty selects all.
     pub strategies: Vec<StrategyKind>,
-    /// Wanted probability of being armed by T.
+    /// Target probability that an agent has finished its work by the target time.
     pub target_p: Option<f64>,
-    /// Tell who missed and why.
+    /// Whether to list sample misses with their causes.
     pub explain: bool,
-    /// Text to standard error; the last line of standard output is the report as one JSON object.
+    /// Whether to print the report as JSON on the last line of stdout. Text output then goes to stderr.
     pub json: bool,
 }
 
-/// Simulates and prints.
+/// Runs the simulation and prints the results.
 ///
 /// # Errors
-/// Options or delays that cannot be used, and rules of the mesh that did not hold.
+/// Fails if the options or delay files are invalid, or if an invariant is violated.
 pub fn run(options: &SimOptions) -> Result<()> {
     let config = config(options)?;
     let console = Console::new(options.json);
-    console.heading("A simulated mesh");
+    console.heading("Mesh simulation");
     console.text(&format!(
-        "{} agents, {} events, scenario {}, seed {}: the machines of a node under a virtual clock, each strategy in a mesh of \
-         its own, on the same events, paths and faults.",
+        "{} agents, {} events, scenario {}, seed {}. The real state machines run under a virtual clock. Each \
+         strategy gets a separate mesh with identical events, network paths and faults.",
         grouped(u64::from(config.agents)),
         grouped(u64::from(config.waves)),
         config.scenario,
@@ -56,14 +57,14 @@ pub fn run(options: &SimOptions) -> Result<()> {
         bar.inc(if kind == StrategyKind::FirstDraft { u64::from(config.waves) } else { 1 });
     });
     bar.finish_and_clear();
-    let report = report.context("simulating")?;
+    let report = report.context("the simulation failed")?;
     show(&console, &report, options.explain);
     if options.json {
         console.report(&serde_json::to_string(&report)?);
     }
-    let breaches = report.breaches();
-    if !breaches.is_empty() {
-        bail!("{}; replay it with --seed {} --scenario {}", breaches.join("; "), report.seed, report.scenario);
+    let violations = report.violations();
+    if !violations.is_empty() {
+        bail!("{}; reproduce with --seed {} --scenario {}", violations.join("; "), report.seed, report.scenario);
     }
     Ok(())
 }
@@ -74,7 +75,7 @@ fn config(options: &SimOptions) -> Result<SimConfig> {
         other => other,
     };
     if !options.delays.is_empty() && scenario != Scenario::Replayed {
-        bail!("--delays goes with --scenario replayed, not with {scenario}");
+        bail!("--delays requires --scenario replayed, but the scenario is {scenario}");
     }
     let replay = if options.delays.is_empty() { None } else { Some(mesh30k_sim::replay_with(&options.delays)?) };
     let strategies =
@@ -93,7 +94,7 @@ fn config(options: &SimOptions) -> Result<SimConfig> {
 }
 
 fn show(console: &Console, report: &SimReport, explain: bool) {
-    console.heading("Arrival, by true time, of everybody enrolled (silence is a miss)");
+    console.heading("Enrolled agents by true distance from T (no release counts as a miss)");
     let headings =
         ["strategy", "±2 ms", "±5 ms", "±10 ms", "±50 ms", "median", "95 % in", "armed by T", "held", "standbys"];
     let rows = report.strategies.iter().map(|(kind, strategy)| row(*kind, strategy)).collect();
@@ -104,18 +105,18 @@ fn show(console: &Console, report: &SimReport, explain: bool) {
     causes(console, report);
     for (kind, strategy) in report.strategies.iter().filter(|_| explain) {
         if !strategy.examples.is_empty() {
-            console.heading(&format!("Who missed under {kind}, some of each cause"));
-            let rows = strategy.examples.iter().take(MISSES_TOLD).map(miss_row).collect();
+            console.heading(&format!("Sample misses with {kind}"));
+            let rows = strategy.examples.iter().take(MISSES_SHOWN).map(miss_row).collect();
             console.table(
-                &["event", "agent", "class", "error", "sent before T", "standby before T", "clock off by", "why"],
+                &["event", "agent", "class", "error", "sent before T", "standby before T", "clock error", "cause"],
                 &[0, 1, 3, 4, 5, 6],
                 rows,
             );
         }
     }
-    console.verdict(&report.breaches());
+    console.verdict(&report.violations());
     console.note(&format!(
-        "trace {}; the same again: mesh30k testnet sim --agents {} --waves {} --seed {} --scenario {} --explain",
+        "Trace hash {}. To reproduce: mesh30k testnet sim --agents {} --waves {} --seed {} --scenario {} --explain",
         report.trace_hash, report.agents, report.waves, report.seed, report.scenario
     ));
 }
@@ -137,14 +138,14 @@ fn row(kind: StrategyKind, strategy: &StrategyReport) -> Vec<String> {
     ]
 }
 
-/// A share with two decimals, rounded down: here the hundredths are what is fought for.
+/// Formats a percentage, rounded down to two decimals. The best strategies differ only in the decimals.
 fn share(part: u64, whole: u64) -> String {
     let Some(parts) = part.saturating_mul(10_000).checked_div(whole) else { return "-".to_owned() };
     format!("{}.{:02} %", parts / 100, parts % 100)
 }
 
 fn after_change(console: &Console, report: &SimReport) {
-    console.heading("The five events after half of the agents became 1.5 times slower");
+    console.heading("First five events after half of the agents became 1.5 times slower");
     let rows = report.strategies.iter().map(|(kind, strategy)| {
         let Counts { enrolled, within_50ms, .. } = strategy.after_change();
         vec![kind.name().to_owned(), share(within_50ms, enrolled)]
@@ -161,8 +162,8 @@ fn causes(console: &Console, report: &SimReport) {
     if all.is_empty() {
         return;
     }
-    console.heading("Why the rest is outside ±10 ms (slots)");
-    let headings: Vec<&str> = std::iter::once("why").chain(strategies.iter().map(|(kind, _)| kind.name())).collect();
+    console.heading("Releases outside ±10 ms, by cause");
+    let headings: Vec<&str> = std::iter::once("cause").chain(strategies.iter().map(|(kind, _)| kind.name())).collect();
     let rows = all.iter().map(|cause| {
         let counts = strategies.iter().map(|(_, s)| grouped(s.misses.get(cause).copied().unwrap_or(0)));
         std::iter::once(cause.name().replace('_', " ")).chain(counts).collect()
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_imply_the_replay_and_fit_nothing_else() {
+    fn delay_files_require_replayed_scenario() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "src,dst,p50_ms,p90_ms\na,a,2,3\na,b,20,30\nb,a,40,50\n").unwrap();
         let with = SimOptions { delays: vec![file.path().to_owned()], ..options() };
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_object_has_every_promised_field() {
+    fn json_has_all_documented_fields() {
         let report = mesh30k_sim::run(&config(&options()).unwrap()).unwrap();
         let object = serde_json::to_value(&report).unwrap();
         let counts = "enrolled within_2ms within_5ms within_10ms within_50ms within_250ms median_abs_us width95_us \
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_never_flatter() {
+    fn percentages_round_down() {
         assert_eq!([share(99_999, 100_000), share(1, 1), share(0, 0)], ["99.99 %", "100.00 %", "-"]);
     }
 }

@@ -1,47 +1,46 @@
-//! How large a local network is.
+//! The size of a local testnet and its limits.
 
 use serde::{Deserialize, Serialize};
 
-/// Nodes of a local network, at most: beyond it one machine measures itself. As many sectors fit one orchestrator.
+/// Maximum number of nodes. It equals the maximum number of sectors per orchestrator. A larger testnet would only
+/// measure the limits of the machine.
 pub const NODES_MAX: usize = 128;
-/// Agents a node hosts, at most (`agents.count`).
+/// Maximum number of agents per node (`agents.count`).
 pub const AGENTS_PER_NODE_MAX: u32 = 3_000;
 
-/// More nodes than this crowd one machine; see [`Size::is_crowd`].
-const CROWD_NODES: u32 = 32;
+/// A testnet with more nodes than this is large; see [`Size::is_large`].
+const LARGE_TESTNET_NODES: u32 = 32;
 
-/// A checked size.
+/// Validated numbers of nodes, validators and agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Size {
-    /// Node processes.
+    /// Number of node processes.
     pub nodes: u32,
-    /// How many of them order and certify blocks.
+    /// Number of nodes that are validators.
     pub validators: u32,
-    /// Agents of all nodes together.
+    /// Total number of agents.
     pub agents: u32,
 }
 
-/// A size that can't be laid out.
+/// An invalid testnet size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
-    /// None, or more than one machine carries.
-    #[error("--nodes is {nodes}; a local testnet has 1 to {NODES_MAX} nodes")]
+    /// The number of nodes is zero or above the limit.
+    #[error("--nodes must be between 1 and {NODES_MAX}, got {nodes}")]
     Nodes { nodes: usize },
-    /// None, or more than there are nodes.
-    #[error("--validators is {validators}; of {nodes} nodes 1 to {nodes} can be validators")]
+    /// The number of validators is zero or exceeds the number of nodes.
+    #[error("--validators must be between 1 and the number of nodes ({nodes}), got {validators}")]
     Validators { validators: usize, nodes: usize },
-    /// A node without agents, or with too many.
-    #[error(
-        "--agents is {agents}; {nodes} nodes host 1 to {AGENTS_PER_NODE_MAX} agents each, {nodes} to {max} together"
-    )]
+    /// A node would have no agents, or too many.
+    #[error("--agents must be between {nodes} and {max} (1 to {AGENTS_PER_NODE_MAX} per node), got {agents}")]
     Agents { agents: u32, nodes: u32, max: u32 },
 }
 
 impl Size {
-    /// Checks a size.
+    /// Validates a size.
     ///
     /// # Errors
-    /// [`SizeError`] names the option, its value and its bounds.
+    /// Returns a [`SizeError`] that names the option, its value and its limits.
     pub fn new(nodes: usize, validators: usize, agents: u32) -> Result<Self, SizeError> {
         let Some(checked) = u32::try_from(nodes).ok().filter(|_| (1..=NODES_MAX).contains(&nodes)) else {
             return Err(SizeError::Nodes { nodes });
@@ -56,13 +55,15 @@ impl Size {
         Ok(Self { nodes: checked, validators, agents })
     }
 
-    /// Whether so many nodes share this machine that they are spared what a few can afford.
+    /// Returns true if there are more than 32 nodes. Such testnets use settings that reduce the load on the shared
+    /// machine.
     #[must_use]
-    pub const fn is_crowd(self) -> bool {
-        self.nodes > CROWD_NODES
+    pub const fn is_large(self) -> bool {
+        self.nodes > LARGE_TESTNET_NODES
     }
 
-    /// Agents of node `number` (from 1): evenly spread, the first nodes take what is left over.
+    /// Returns the number of agents on node `number` (starting at 1). Agents are spread evenly, and the first nodes
+    /// take the remainder.
     #[must_use]
     pub fn agents_of(self, number: u32) -> u32 {
         let nodes = self.nodes.max(1);
@@ -75,14 +76,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_laid_out_is_refused_with_a_sentence() {
+    fn invalid_size_error_states_limits() {
         let cases = [
-            ((0, 1, 1), "--nodes is 0; a local testnet has 1 to 128 nodes"),
-            ((129, 1, 200), "--nodes is 129; a local testnet has 1 to 128 nodes"),
-            ((8, 0, 600), "--validators is 0; of 8 nodes 1 to 8 can be validators"),
-            ((8, 9, 600), "--validators is 9; of 8 nodes 1 to 8 can be validators"),
-            ((2, 1, 1), "--agents is 1; 2 nodes host 1 to 3000 agents each, 2 to 6000 together"),
-            ((1, 1, 3_001), "--agents is 3001; 1 nodes host 1 to 3000 agents each, 1 to 3000 together"),
+            ((0, 1, 1), "--nodes must be between 1 and 128, got 0"),
+            ((129, 1, 200), "--nodes must be between 1 and 128, got 129"),
+            ((8, 0, 600), "--validators must be between 1 and the number of nodes (8), got 0"),
+            ((8, 9, 600), "--validators must be between 1 and the number of nodes (8), got 9"),
+            ((2, 1, 1), "--agents must be between 2 and 6000 (1 to 3000 per node), got 1"),
+            ((1, 1, 3_001), "--agents must be between 1 and 3000 (1 to 3000 per node), got 3001"),
         ];
         for ((nodes, validators, agents), sentence) in cases {
             assert_eq!(Size::new(nodes, validators, agents).unwrap_err().to_string(), sentence);
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_are_spread_evenly_and_none_is_lost() {
+    fn agents_are_spread_evenly() {
         for (nodes, agents) in [(8, 600), (7, 600), (20, 3_000), (64, 65), (100, 30_000)] {
             let size = Size::new(nodes, 1, agents).unwrap();
             let shares: Vec<u32> = (1..=size.nodes).map(|number| size.agents_of(number)).collect();

@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM as a flag that the driver looks at between two waits.
+//! Graceful shutdown: turns Ctrl-C and SIGTERM into a flag that the supervisor polls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,53 +8,54 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-/// Longest sleep in one piece, so that Ctrl-C is noticed soon.
+/// Maximum uninterrupted sleep, so that Ctrl-C is noticed quickly.
 const SLICE: Duration = Duration::from_millis(50);
-/// What the shell is told when a second signal ends the driver at once.
+/// Exit code when a second signal terminates the process immediately.
 const EXIT_AT_ONCE: i32 = 130;
 
-/// Somebody asked the driver to end.
+/// The error returned after Ctrl-C or SIGTERM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("stopped on request")]
+#[error("interrupted by Ctrl-C or SIGTERM")]
 pub struct Stopped;
 
-/// Set by the first Ctrl-C or SIGTERM; the second one ends the process at once (its nodes die with it).
+/// A flag set by the first Ctrl-C or SIGTERM. A second signal terminates the process and its nodes immediately.
 #[derive(Clone, Debug, Default)]
 pub struct StopFlag(Arc<AtomicBool>);
 
 impl StopFlag {
-    /// Listens to the signals.
+    /// Installs the signal handlers.
     ///
     /// # Errors
-    /// When the operating system refuses the handlers.
+    /// Fails if the operating system rejects a handler.
     pub fn install() -> std::io::Result<Self> {
         let stop = Self::default();
         for signal in [SIGINT, SIGTERM] {
-            // The order matters: at the first signal the flag is still down when this one looks at it.
+            // Register the conditional shutdown first. Otherwise the first signal would set the flag and then terminate
+            // the process.
             flag::register_conditional_shutdown(signal, EXIT_AT_ONCE, Arc::clone(&stop.0))?;
             flag::register(signal, Arc::clone(&stop.0))?;
         }
         Ok(stop)
     }
 
-    /// Whether somebody asked.
+    /// Returns true if shutdown was requested.
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Nothing, unless somebody asked.
+    /// Checks that shutdown has not been requested.
     ///
     /// # Errors
-    /// [`Stopped`].
+    /// Returns [`Stopped`] if it has.
     pub fn check(&self) -> Result<(), Stopped> {
         if self.is_set() { Err(Stopped) } else { Ok(()) }
     }
 
-    /// Sleeps, unless somebody asks meanwhile.
+    /// Sleeps for `time`, waking early if shutdown is requested.
     ///
     /// # Errors
-    /// [`Stopped`].
+    /// Returns [`Stopped`] if shutdown was requested.
     pub fn pause(&self, time: Duration) -> Result<(), Stopped> {
         let mut left = time;
         while !left.is_zero() {
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_ends_at_once_when_asked() {
+    fn pause_returns_immediately_after_stop() {
         let stop = StopFlag::default();
         assert_eq!(stop.pause(Duration::from_millis(1)), Ok(()));
         stop.0.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! `mesh30k testnet up`: a local mesh, the main job before your eyes, and then it keeps running.
+//! The `mesh30k testnet up` command: starts a local testnet, runs the demo, and keeps the nodes running.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,45 +6,47 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_config::datadir;
-use mesh30k_config::running::{self, Announced, RunningNode, RunningTestnet};
+use mesh30k_config::running::{self, AnnouncementGuard, RunningNode, RunningTestnet};
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::{Console, grouped};
 
-use crate::demo::{Stage, cascades, closing, forming, freeze, task, vote};
+use crate::demo::{DemoContext, cascades, closing, forming, freeze, stalls, task, vote};
 use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::ready::{self, Ready};
 use crate::report::Report;
 use crate::size::Size;
 use crate::stop::{StopFlag, Stopped};
+use crate::witness;
 
-/// Folders of ended runs that are kept, newest first, for their logs.
+/// Number of finished runs whose directories are kept, so that their logs remain available.
 const KEPT_RUNS: usize = 2;
-/// The size of a network of which nothing is said.
+/// The default testnet size.
 const NODES: usize = 8;
 const VALIDATORS: usize = 4;
 const AGENTS: u32 = 600;
-/// Pace at which a running mesh is looked at.
+/// Interval between checks of the node processes.
 const WATCH_PACE: Duration = Duration::from_secs(1);
 
-/// What `testnet up` was asked for.
+/// Options of `testnet up`.
 #[derive(Clone, Debug)]
 pub struct UpOptions {
-    /// Node processes; 8 when nothing is said, or as many as the network in `dir` has.
+    /// Number of node processes. Defaults to 8, or to the number in the existing testnet in `dir`.
     pub nodes: Option<usize>,
-    /// Agents of all nodes together; 600 likewise.
+    /// Total number of agents. Defaults to 600, or to the number in the existing testnet.
     pub agents: Option<u32>,
-    /// How many nodes are validators; 4 likewise.
+    /// Number of validators. Defaults to 4, or to the number in the existing testnet.
     pub validators: Option<usize>,
-    /// End after the main job; an error unless every step held.
+    /// Whether to exit after the demo. The command then fails if any step failed.
     pub once: bool,
-    /// Text to standard error; the last line of standard output is the report as one JSON object.
+    /// Whether to print the report as JSON on the last line of stdout. Text output then goes to stderr.
     pub json: bool,
-    /// Folder of the network: empty or new, or with one that was stopped and goes on; none makes a fresh one under the user's data folder.
+    /// The testnet's directory. It must be empty, absent, or contain a stopped testnet, which is then resumed. `None`
+    /// creates a new directory under the user's data directory.
     pub dir: Option<PathBuf>,
-    /// Keep the folder of a `once` run that held; one that did not is always kept.
+    /// Whether to keep the directory after a successful `once` run. It is always kept after a failure.
     pub keep: bool,
-    /// Serves a dashboard with the network's keys from now on, and says at which address.
+    /// Starts a dashboard that uses the testnet's keys, and returns its URL.
     pub dashboard: fn(&Layout) -> Result<String>,
 }
 
@@ -55,7 +57,7 @@ impl UpOptions {
         Ok(Size::new(nodes, validators, self.agents.unwrap_or(AGENTS))?)
     }
 
-    /// Whether nothing else is asked for than what is there.
+    /// Returns true if every size option that was given matches `size`.
     fn agrees(&self, size: Size) -> bool {
         let same = |asked: Option<u64>, is: u32| asked.is_none_or(|asked| asked == u64::from(is));
         same(self.nodes.map(|nodes| nodes as u64), size.nodes)
@@ -64,63 +66,64 @@ impl UpOptions {
     }
 }
 
-/// Lays a network out or takes a stopped one up, starts it, does the main job and, unless `once`, keeps it running until Ctrl-C.
+/// Creates or resumes a testnet, starts it and runs the demo. Unless `once` is set, keeps it running until Ctrl-C.
 ///
 /// # Errors
-/// Options that can't be, a mesh that does not form, and with `once` the first step that did not hold.
+/// Fails if the options are invalid or the mesh does not start. With `once`, also fails if a demo step fails.
 pub fn run(options: &UpOptions) -> Result<()> {
     let size = options.size()?;
     let other = running::find();
     if let Some(other) = other.as_ref().filter(|_| options.dir.is_none() && !options.once) {
         let (pid, dir) = (other.pid, other.dir.display());
         bail!(
-            "a testnet is running already (pid {pid}, {dir}); stop it with `mesh30k testnet down`, or give this one a --dir"
+            "a testnet is already running (pid {pid}, {dir}); stop it with `mesh30k testnet down`, or pass \
+             --dir to start a second one"
         );
     }
-    let stop = StopFlag::install().context("listening to Ctrl-C")?;
-    let console = Console::of_network(options.json);
+    let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
+    let console = Console::for_testnet(options.json);
     let dir = options.dir.clone().map_or_else(fresh_dir, Ok)?;
-    // Nodes read these paths from their configuration, wherever they are started.
-    let dir = std::path::absolute(&dir).with_context(|| format!("finding {}", dir.display()))?;
+    // Use an absolute path. The nodes read it from their configuration and may have a different working directory.
+    let dir = std::path::absolute(&dir).with_context(|| format!("cannot resolve the path {}", dir.display()))?;
     let resumed = Layout::resume(&dir)?;
     let is_resumed = resumed.is_some();
-    let layout = resumed.map_or_else(|| Layout::create_for_people(&dir, size), Ok)?;
+    let layout = resumed.map_or_else(|| Layout::create_interactive(&dir, size), Ok)?;
     if is_resumed && !options.agrees(layout.size) {
         let Size { nodes, validators, agents } = layout.size;
         bail!(
-            "the network in {} has {nodes} nodes, {validators} of them validators, and {agents} agents; say no other numbers to go on with \
-             it, or choose another --dir",
+            "the testnet in {} has {nodes} nodes, {validators} validators and {agents} agents; omit --nodes, \
+             --validators and --agents to resume it, or choose another --dir",
             dir.display()
         );
     }
-    let program = std::env::current_exe().context("finding this program")?;
-    introduce(&console, &layout);
+    let program = std::env::current_exe().context("cannot locate the current executable")?;
+    print_intro(&console, &layout);
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
-    console.text(&format!("Watch it in a browser: {}", page(&layout)));
+    console.text(&format!("Follow the demo in a browser: {}", page(&layout)));
     let announced = other.is_none().then(|| announce(&console, &about(&layout, &fleet))).flatten();
     let job = Job { options, is_resumed, started_us, announced: announced.as_ref() };
     let result = drive(&job, &layout, &mut fleet, &console, &stop);
     drop(announced);
     if !fleet.stop() {
-        console.note("Some nodes did not leave by themselves in time and were ended.");
+        console.note("Some nodes did not shut down cleanly in time and were killed.");
     }
     finish(options, &layout, &console, result)
 }
 
-/// Other commands find it by this; it does without where nothing can be written.
-fn announce(console: &Console, running: &RunningTestnet) -> Option<Announced> {
+/// Registers the testnet so that other commands can discover it. If that fails, prints a note and continues.
+fn announce(console: &Console, running: &RunningTestnet) -> Option<AnnouncementGuard> {
     match running::announce(running) {
         Ok(announced) => Some(announced),
         Err(error) => {
             let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
-            console.note(&format!("Other commands will not find this network by themselves ({error}{cause})."));
+            console.note(&format!("Other commands cannot discover this testnet automatically ({error}{cause})."));
             None
         }
     }
 }
 
-/// Tidies up and decides how the command ends.
+/// Cleans up and determines the command's result.
 fn finish(options: &UpOptions, layout: &Layout, console: &Console, result: Result<Vec<String>>) -> Result<()> {
     let failures = match result {
         Ok(failures) => failures,
@@ -128,7 +131,7 @@ fn finish(options: &UpOptions, layout: &Layout, console: &Console, result: Resul
             console.text("Stopped.");
             return Ok(());
         }
-        Err(error) => return Err(error.context(format!("the logs are in {}", layout.dir.display()))),
+        Err(error) => return Err(error.context(format!("testnet failed (logs are in {})", layout.dir.display()))),
     };
     if !options.once {
         console.text("Stopped.");
@@ -140,23 +143,24 @@ fn finish(options: &UpOptions, layout: &Layout, console: &Console, result: Resul
         }
         return Ok(());
     }
-    Err(anyhow!("{}; the logs are in {}", failures.join("; "), layout.dir.display()))
+    Err(anyhow!("{}; logs are in {}", failures.join("; "), layout.dir.display()))
 }
 
-fn introduce(console: &Console, layout: &Layout) {
+fn print_intro(console: &Console, layout: &Layout) {
     let size = layout.size;
-    console.heading("A mesh on this machine");
+    console.heading("Starting a local testnet");
     console.text(&format!(
-        "{} node processes, {} of them validators, hosting {} agents. Real processes, sockets, consensus and ledger; the agents' \
-         network delays are replayed from measurements of the real internet.",
+        "{} nodes ({} of them validators) will host {} agents on this machine. The processes, sockets, \
+         consensus and ledger are real. The agents' network delays are replayed from real internet \
+         measurements.",
         size.nodes,
         size.validators,
         grouped(u64::from(size.agents))
     ));
-    console.note(&layout.dir.display().to_string());
+    console.note(&format!("Directory: {}", layout.dir.display()));
 }
 
-/// Where the first node serves its page.
+/// Returns the URL of the first node's status page.
 fn page(layout: &Layout) -> String {
     layout.nodes.first().map(|node| format!("{}/", node.api_url())).unwrap_or_default()
 }
@@ -178,45 +182,45 @@ fn about(layout: &Layout, fleet: &Fleet) -> RunningTestnet {
     }
 }
 
-/// What is to be done with a network that was started.
+/// The inputs for running the demo on a started testnet.
 struct Job<'a> {
     options: &'a UpOptions,
-    /// It was there before, and has shown what it does.
+    /// True if the testnet already existed, so the demo has run before.
     is_resumed: bool,
     started_us: u64,
-    announced: Option<&'a Announced>,
+    announced: Option<&'a AnnouncementGuard>,
 }
 
-/// The main job, then the wait for Ctrl-C; what did not hold.
+/// Runs the demo and then waits for Ctrl-C. Returns the failed checks.
 fn drive(job: &Job<'_>, layout: &Layout, fleet: &mut Fleet, console: &Console, stop: &StopFlag) -> Result<Vec<String>> {
     let Job { options, is_resumed, started_us, announced } = *job;
-    console.heading("1  The mesh forms");
-    let ready = ready::wait(fleet, layout, console, stop, started_us).context("forming")?;
+    console.heading("1  Start nodes and elect leaders");
+    let ready = ready::wait(fleet, layout, console, stop, started_us).context("the mesh failed to start")?;
     if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
-        console.note(&format!("Other commands know only the first nodes: {error}."));
+        console.note(&format!("Cannot update the node list, so other commands see only the first nodes: {error}."));
     }
     let report = if is_resumed && !options.once {
-        console.text("It goes on where it was stopped.");
-        begun(layout.size, &ready)
+        console.text("Resumed the existing testnet; skipping the demo.");
+        initial_report(layout.size, &ready)
     } else {
-        main_job(&Stage::open(layout, console, stop)?, fleet, &ready)?
+        run_demo(&DemoContext::open(layout, console, stop)?, fleet, &ready)?
     };
     if options.json {
         console.report(&serde_json::to_string(&report)?);
     }
     if !report.failures.is_empty() {
-        console.heading("Not everything held");
+        console.heading("Failed checks");
         report.failures.iter().for_each(|failure| console.text(failure));
     }
     if !options.once {
-        invite(console, layout, announced.is_some(), (options.dashboard)(layout));
+        print_next_steps(console, layout, announced.is_some(), (options.dashboard)(layout));
         watch(fleet, layout, announced, console, stop)?;
     }
     Ok(report.failures)
 }
 
-/// The report of a mesh that has formed and done nothing yet.
-fn begun(size: Size, ready: &Ready) -> Report {
+/// Returns a report that contains only the testnet's size and startup time.
+fn initial_report(size: Size, ready: &Ready) -> Report {
     Report {
         ready_ms: ready.ready_ms,
         nodes: size.nodes,
@@ -227,22 +231,22 @@ fn begun(size: Size, ready: &Ready) -> Report {
     }
 }
 
-/// All steps. A step that fails is noted and the next one begins; only a dead node or Ctrl-C ends the job.
-fn main_job(stage: &Stage<'_>, fleet: &mut Fleet, ready: &Ready) -> Result<Report> {
-    let mut report = begun(stage.layout.size, ready);
+/// Runs all demo steps. A failed step is recorded and the demo continues; only a node exit or Ctrl-C aborts it.
+fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready) -> Result<Report> {
+    let mut report = initial_report(stage.layout.size, ready);
     let console = stage.console;
-    console.text(&format!("Formed in {}.{} s.", report.ready_ms / 1_000, report.ready_ms % 1_000 / 100));
+    console.text(&format!("The mesh was ready after {}.{} s.", report.ready_ms / 1_000, report.ready_ms % 1_000 / 100));
     let formed = step(stage, fleet, &mut report, "forming", forming::Forming::failures, || forming::run(stage, ready))?;
     report.replay = formed.map(|formed| formed.replay).unwrap_or_default();
 
-    console.heading("2  Everybody acts at one instant");
+    console.heading("2  Make all agents act at the same time");
     let mut cascades = Vec::new();
     step(
         stage,
         fleet,
         &mut report,
         "cascades",
-        |all: &Vec<_>| cascades::failures(all),
+        |all: &Vec<_>| stalls::failures(all, witness::is_ci()),
         || {
             cascades::run(stage, &mut cascades)?;
             Ok(cascades.clone())
@@ -250,18 +254,18 @@ fn main_job(stage: &Stage<'_>, fleet: &mut Fleet, ready: &Ready) -> Result<Repor
     )?;
     report.cascades = cascades;
 
-    console.heading("3  A task, done and paid");
-    // Voting takes its time; it runs while the agents work.
+    console.heading("3  Run a distributed task and pay for it");
+    // Open the vote now, so that its voting period overlaps with the task.
     let open = vote::open(stage);
     report.task = step(stage, fleet, &mut report, "task", task::TaskRun::failures, || task::run(stage))?;
 
-    console.heading("4  A vote that changes behaviour");
+    console.heading("4  Change a network parameter by vote");
     report.vote = step(stage, fleet, &mut report, "vote", vote::VoteRun::failures, || vote::close(stage, &open?))?;
 
-    console.heading("5  Freeze and thaw");
+    console.heading("5  Pause and resume all agents");
     report.freeze = step(stage, fleet, &mut report, "freeze", freeze::FreezeDrill::failures, || freeze::run(stage))?;
 
-    console.heading("6  Where it stands");
+    console.heading("6  Check node status");
     let closing = closing::run(stage, fleet);
     let closed = step(stage, fleet, &mut report, "closing", closing::Closing::failures, || closing)?;
     if let Some(closing) = closed {
@@ -270,9 +274,9 @@ fn main_job(stage: &Stage<'_>, fleet: &mut Fleet, ready: &Ready) -> Result<Repor
     Ok(report)
 }
 
-/// Runs one step, shows and notes what did not hold.
+/// Runs one step, then prints and records its failed checks.
 fn step<T>(
-    stage: &Stage<'_>,
+    stage: &DemoContext<'_>,
     fleet: &mut Fleet,
     report: &mut Report,
     name: &str,
@@ -285,7 +289,7 @@ fn step<T>(
             let reasons = failures(&result);
             (Some(result), reasons)
         }
-        // Nodes that leave on Ctrl-C make errors that are none.
+        // Check for Ctrl-C first: nodes that are shutting down cause errors that are not real failures.
         Err(error) => {
             stage.stop.check()?;
             fleet.check()?;
@@ -297,39 +301,41 @@ fn step<T>(
     Ok(result)
 }
 
-/// Three commands to try.
-fn invite(console: &Console, layout: &Layout, is_found: bool, dashboard: Result<String>) {
+/// Prints the dashboard URL and commands to try next.
+fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboard: Result<String>) {
     let program = std::env::args().next().unwrap_or_else(|| "mesh30k".to_owned());
     let api = layout.nodes.first().map(crate::layout::NodeLayout::api_url).unwrap_or_default();
     let (keys, passphrase) = (layout.keys_dir(), layout.passphrase_file());
     let named = format!(" --api {api} --keys {} --passphrase-file {}", keys.display(), passphrase.display());
     let named = if is_found { "" } else { &named };
-    console.heading("It keeps running");
+    console.heading("The testnet is running");
     match dashboard {
         Ok(url) => {
-            console.note("Watch it, start events, vote and freeze in a browser:");
+            console.note("Open the dashboard to watch the mesh, start events, vote or freeze:");
             console.line(&format!("  {url}"));
         }
-        Err(error) => console.text(&format!("There is no dashboard ({error:#}). Watch it at {}", page(layout))),
+        Err(error) => {
+            console.text(&format!("Cannot start the dashboard ({error:#}). The status page is at {}", page(layout)))
+        }
     }
     console.note("In another terminal, try:");
     for command in ["top", "event cascade --strategy hold", "ledger send 12.5 bob --from alice --memo lunch"] {
         console.line(&format!("  {program}{named} {command}"));
     }
-    // A folder of its own: another guest's may be that of an earlier network.
+    // Suggest a data directory inside this testnet. The default data directory may belong to an earlier network.
     let guest = layout.dir.join("guest");
     let join = format!("{program} join {} --dir {}", layout.network_file().display(), guest.display());
-    console.note("Join it with a node of your own:");
-    // Not wrapped: it is there to be pasted.
+    console.note("To add your own node:");
+    // Do not wrap the line, so that it can be copied and pasted.
     console.line(&format!("  {join}"));
-    console.note("Ctrl-C stops everything.");
+    console.note("Press Ctrl-C to stop the testnet.");
 }
 
-/// Keeps a mesh running until somebody asks to stop; starts nodes again that crash meanwhile, and names those that leave.
+/// Supervises the nodes until shutdown is requested. Restarts nodes that crash and reports those that exit.
 fn watch(
     fleet: &mut Fleet,
     layout: &Layout,
-    announced: Option<&Announced>,
+    announced: Option<&AnnouncementGuard>,
     console: &Console,
     stop: &StopFlag,
 ) -> Result<()> {
@@ -338,29 +344,33 @@ fn watch(
         for restart in fleet.restart_crashed(layout)? {
             console.text(&restart);
             if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
-                console.note(&format!("Other commands know only its old process id: {error}."));
+                console
+                    .note(&format!("Cannot update the node list, so other commands see the old process id: {error}."));
             }
         }
         let ended = fleet.ended();
         if ended.len() > known {
-            console.text(&format!("Ended by themselves: {}; the others go on.", ended.join(", ")));
+            console.text(&format!("Exited and not restarted: {}. Any other nodes keep running.", ended.join(", ")));
             known = ended.len();
         }
         if ended.len() == fleet.processes().len() {
-            bail!("every node has ended");
+            bail!("all nodes have exited");
         }
     }
     Ok(())
 }
 
-/// A folder that is not there yet, beside those of earlier runs, of which only the newest stay.
+/// Returns the path for a new testnet directory, and deletes the directories of old runs.
 fn fresh_dir() -> Result<PathBuf> {
-    let runs = running::data_home().context("a network needs a folder; name one with --dir")?.join("testnet");
+    let runs = running::data_home()
+        .context("cannot determine a directory for the testnet; pass one with --dir")?
+        .join("testnet");
     prune(&runs, KEPT_RUNS);
     Ok(runs.join(format!("{}-{}", wall_ms(), std::process::id())))
 }
 
-/// Removes ended runs but for the newest `kept`. Names begin with the time, so that their order is that of the runs.
+/// Deletes all finished runs except the newest `kept`. Directory names start with a timestamp, so they sort
+/// chronologically.
 fn prune(runs: &Path, kept: usize) {
     let Ok(entries) = fs::read_dir(runs) else { return };
     let mut ended: Vec<PathBuf> = entries
@@ -374,7 +384,7 @@ fn prune(runs: &Path, kept: usize) {
 
 fn remove(dir: &Path) {
     if let Err(error) = fs::remove_dir_all(dir) {
-        tracing::warn!(dir = %dir.display(), %error, "a folder of an ended testnet could not be removed");
+        tracing::warn!(dir = %dir.display(), %error, "failed to remove the directory of an old testnet");
     }
 }
 
@@ -383,7 +393,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ended_runs_are_pruned_and_the_newest_stay() {
+    fn prunes_only_old_finished_runs() {
         let home = tempfile::tempdir().unwrap();
         let run = |name: &str| {
             let dir = home.path().join(name);
@@ -391,7 +401,7 @@ mod tests {
             datadir::lock(&dir).unwrap()
         };
         let running = run("1");
-        // What ended leaves its file, with a process id that is somebody else's by now.
+        // A finished run leaves its lock file behind, with a pid that may since have been reused.
         for ended in ["2", "3", "4"] {
             drop(run(ended));
         }
@@ -405,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn options_that_cannot_be_are_refused_before_anything_is_written() {
+    fn invalid_options_fail_before_writing_files() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("net");
         let options = UpOptions {
@@ -419,7 +429,7 @@ mod tests {
             dashboard: |_| Ok(String::new()),
         };
         let refusal = run(&options).unwrap_err().to_string();
-        assert_eq!(refusal, "--validators is 3; of 2 nodes 1 to 2 can be validators");
+        assert_eq!(refusal, "--validators must be between 1 and the number of nodes (2), got 3");
         assert!(!dir.exists());
     }
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Tries a release as a stranger would:  run.sh FOLDER [SUITE]   (needs root)
-# For each way to install, a fresh Debian without compilers is booted beside a new public network of four validators. The time runs from the
-# first command until the node, under its systemd unit, has answered an event and done a paid task. Nobody else has agents that could.
-# Knob: FRESH_ROOT, a folder in which the fresh system is kept for the next run.
+# Tests a release as a new user would install it:  run.sh FOLDER [SUITE]   (needs root)
+# For each install method, boots a fresh Debian without compilers next to a new public network of four validators. Measures the time from the
+# first command until the node, under its systemd unit, has answered an event and completed a paid task. No other node hosts agents.
+# Set FRESH_ROOT to a directory to cache the fresh system between runs.
 set -euo pipefail
 
 limit_s=60
@@ -10,16 +10,16 @@ site=http://127.0.0.1:8000
 
 die() { printf 'install: %s\n' "$*" >&2; exit 1; }
 
-# eventually COMMAND...
+# eventually COMMAND...: retries the command until it succeeds or the time limit passes.
 eventually() {
     local end=$((SECONDS + limit_s))
     until "$@" >last.log 2>&1; do
-        [ $SECONDS -lt $end ] || die "not within $limit_s s: $*"
+        [ $SECONDS -lt $end ] || die "timed out after $limit_s s: $*"
         sleep 0.2
     done
 }
 
-# founder N ARGUMENTS...
+# founder N ARGUMENTS...: runs mesh30k as the owner of validator N.
 founder() { XDG_DATA_HOME=$PWD/founder-$1 MESH30K_PASSPHRASE='of a test only' ../mesh30k --api "http://127.0.0.1:750$1" "${@:2}"; }
 
 found_network() {
@@ -37,7 +37,7 @@ found_network() {
     for n in 1 2 3 4; do eventually grep 'Joined in' node-$n.log; done
 }
 
-# as USER LINE: what somebody types on the fresh system.
+# as USER LINE: runs a command line as USER on the fresh system.
 as() { nsenter --target "$(pgrep --parent "$container" --exact systemd)" --all env -i /sbin/runuser --login "$1" --shell /bin/bash --command "$2"; }
 
 boot() {
@@ -51,7 +51,7 @@ boot() {
 
 answers_event() { founder 1 event cascade --json | tee /dev/stderr | grep '"ready":[1-9]'; }
 
-# trial deb|archive user|system; in namespaces of its own, with which every process ends.
+# trial deb|archive user|system: runs in its own namespaces, so all its processes end with it.
 trial() {
     local from=$1 unit=$2 owner=ana manager=ana began installed
     local systemctl="XDG_RUNTIME_DIR=/run/user/1000 systemctl --$unit"
@@ -79,13 +79,13 @@ trial() {
     eventually founder 1 task run hello --key operator
     local useful=$(($(date +%s%3N) - began))
     printf '%-7s  %-6s unit  installed after %5d ms, useful after %5d ms\n' "$from" "$unit" $installed $useful
-    [ $useful -lt $((limit_s * 1000)) ] || die "that is more than $limit_s s"
+    [ $useful -lt $((limit_s * 1000)) ] || die "that exceeds the limit of $limit_s s"
 
     eventually as $owner 'mesh30k doctor'
     local node
     node=/proc/$(as $manager "$systemctl show --value --property MainPID mesh30k")
-    as root "test -d $node/root/home -a ! -e $node/root/home/ana/diary" || die "the node sees into a home"
-    as $manager "$systemctl show --property NRestarts mesh30k" | grep -qx NRestarts=0 || die "the node broke down"
+    as root "test -d $node/root/home -a ! -e $node/root/home/ana/diary" || die "the node can read a user's home directory"
+    as $manager "$systemctl show --property NRestarts mesh30k" | grep -qx NRestarts=0 || die "the node crashed and was restarted"
     as $manager "$systemctl stop mesh30k && ! $systemctl is-failed --quiet mesh30k" || die "the node did not stop cleanly"
     [ "$from" = archive ] || as root 'dpkg --purge mesh30k' >>install.log
     trap - EXIT
@@ -102,7 +102,7 @@ fi
 for tool in mmdebstrap systemd-nspawn ip pgrep python3; do
     command -v $tool >/dev/null || die "$tool is missing; run: apt-get install mmdebstrap systemd-container iproute2 procps python3"
 done
-[ -f "${1:-}/SHA256SUMS" ] || die "'${1:-}' holds no release; run: make release"
+[ -f "${1:-}/SHA256SUMS" ] || die "'${1:-}' contains no release; run: make release"
 release=$(realpath "$1") script=$(realpath "$0") scratch=$(mktemp -d)
 trap 'rm -rf --one-file-system "$scratch"' EXIT
 FRESH_ROOT=$(realpath "${FRESH_ROOT:-$scratch/fresh}")

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# A second machine's worth of isolation: every node has a network namespace, an address and a cable of its own.
+# Simulates separate machines: each node has its own network namespace, IP address and veth link.
 #
 #   run.sh MESH30K NETNS_HELPER      (both are paths of binaries; needs root and iproute2)
 #
-#   nodes 1, 2 and 3   find each other by the bootstrap address of node 1 alone and certify blocks
-#   node 4             joins hundreds of blocks later and begins with a certified snapshot
-#   node 3             is cut off while blocks go on, returns and catches up
+#   nodes 1, 2 and 3   discover each other from node 1's bootstrap address and certify blocks
+#   node 4             joins hundreds of blocks later and starts from a certified snapshot
+#   node 3             is partitioned while the chain continues, then reconnects and catches up
 #
-# Addresses exist only in the namespaces made here. All waiting is done by the helper, with deadlines.
+# The addresses exist only inside these namespaces. The helper does all the waiting, with timeouts.
 set -euo pipefail
 
 mesh30k=$1
@@ -60,10 +60,10 @@ start() {
     pids+=("$!")
 }
 
-# level NUMBER HEIGHT SECONDS: waits until the node has that block; its id goes to standard output.
+# level NUMBER HEIGHT SECONDS: waits until the node has that block, then prints the block id.
 level() { in_node "$1" "$helper" level "$api" "$2" "$3"; }
 
-# same NUMBER HEIGHT SECONDS: the node's block at that height is node 1's.
+# same NUMBER HEIGHT SECONDS: checks that the node has the same block as node 1 at that height.
 same() {
     local own first
     own=$(level "$1" "$2" "$3")
@@ -77,9 +77,9 @@ say "nodes 1, 2 and 3 found each other by one bootstrap address"
 
 height=$(in_node 1 "$helper" pay "$api" 300 180)
 start 4
-# A node shows no block that lies before its snapshot, so one more block is made to be compared.
+# A node does not have the blocks before its snapshot, so produce one more block to compare.
 level 4 "$height" 90 >/dev/null
-grep -q 'state synced from a certified snapshot' "$work/node-4/log" || die "node 4 did not begin with a snapshot"
+grep -q 'state synced from a certified snapshot' "$work/node-4/log" || die "node 4 did not start from a snapshot"
 height=$(in_node 1 "$helper" pay "$api" 1 30)
 same 4 "$height" 30
 say "node 4 joined at block $height by a certified snapshot"

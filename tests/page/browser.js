@@ -1,4 +1,4 @@
-// Chromium by Playwright, from where .tools/browser.sh has put it.
+// Playwright helpers. They use the tools installed by .tools/browser.sh.
 
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
@@ -16,7 +16,7 @@ export function launch() {
   return tool('playwright-core').chromium.launch({ executablePath: places.find(existsSync), args: ['--disable-gpu', '--disable-quic'] });
 }
 
-/** A window of its own, with all that its pages asked for and complained about. */
+/** Opens an isolated browser context that records its pages' requests and errors. */
 export async function newWindow(browser, options) {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, reducedMotion: 'reduce', ...options });
   const [requests, complaints] = [[], []];
@@ -24,9 +24,9 @@ export async function newWindow(browser, options) {
   context.on('request', (request) => requests.push(request.url()));
   context.on('weberror', (error) => complaints.push(error.error().stack));
   context.on('console', (message) => message.type() === 'error' && complaints.push(`${message.text()} ${message.location().url}`));
-  // To work on the page without compiling it in.
+  // Serve the dashboard from disk, so that edits need no rebuild.
   if (process.env.PAGE_FROM_DISK) {
-    const file = (url) => `${ROOT}node${new URL(url).pathname.replace(/^\/$/, '/page/index.html')}`;
+    const file = (url) => `${ROOT}node/server/dashboard/${new URL(url).pathname.replace(/^\/(page\/)?/, '') || 'index.html'}`;
     await context.route(/:\d+\/(page\/.*|#.*)?$/, (route) => route.fulfill({ path: file(route.request().url()) }));
   }
   async function open(url) {
@@ -37,7 +37,7 @@ export async function newWindow(browser, options) {
   return { context, requests, complaints, open };
 }
 
-/** Tries until nothing is thrown; a failure says what was seen last. */
+/** Retries `attempt` until it succeeds. On timeout, throws the last error. */
 export async function eventually(attempt, ms = WAIT_MS) {
   for (const end = performance.now() + ms; ; await sleep(100)) {
     try {
@@ -50,12 +50,12 @@ export async function eventually(attempt, ms = WAIT_MS) {
 
 export const shows = (page, selector, words) => eventually(async () => assert.match(await page.textContent(selector), words));
 
-/** Fails with whatever axe finds, in light or dark. */
+/** Asserts that axe finds no accessibility violations in the light or dark theme. */
 export async function isAccessible(page) {
   if (await page.evaluate(() => !window.axe)) await page.evaluate(tool('axe-core').source);
   for (const colorScheme of ['dark', 'light']) {
     await page.emulateMedia({ colorScheme });
-    // Messages replace elements under axe's hands; a true finding stays.
+    // Live updates can replace elements while axe runs, so retry. A real violation persists.
     await eventually(async () => {
       const found = await page.evaluate(async () => (await axe.run({ resultTypes: ['violations'], preload: false })).violations);
       assert.deepEqual(found.flatMap(({ id, nodes }) => nodes.map((node) => `${colorScheme} ${id} ${node.html}: ${node.failureSummary}`)), []);

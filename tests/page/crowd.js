@@ -1,9 +1,9 @@
-// 30,000 made-up agents in the place of a node's own mesh.
+// Replaces a node's mesh with 30,000 synthetic agents.
 
 const [SECTORS, CLUSTERS, AGENTS] = [100, 10, 30];
 const times = (length, make) => Array.from({ length }, (_, nth) => make(nth));
 
-/** Opens a page whose stream ends after the first state; from then on `tell(name)` in it makes the next message. */
+/** Opens the dashboard with a mock stream. After the first real state, `tell(name)` in the page emits the next message. */
 export async function openCrowd({ context, open }, url) {
   const cluster = (sector, index) => ({
     cluster: `${sector}-${index}`,
@@ -19,7 +19,7 @@ export async function openCrowd({ context, open }, url) {
   return page;
 }
 
-/** From each to the next a tenth of the cells changes. One node is gone, one cluster frozen. */
+/** Builds mesh messages in which a tenth of the cells change each time. One node is down and one cluster is frozen. */
 function messages() {
   let seed = 1;
   const random = (below) => (seed = (seed * 48271) % 2147483647) % below;

@@ -1,4 +1,4 @@
-// node live.test.js PROGRAM FOLDER PID: a network of 24 agents with long votes, and the process of its first node.
+// node live.test.js PROGRAM FOLDER PID: needs a network of 24 agents with a long voting period. PID is its first node.
 
 import assert from 'node:assert/strict';
 import { after, afterEach, test } from 'node:test';
@@ -11,7 +11,7 @@ const net = network(program, folder);
 const [browser, url] = await Promise.all([launch(), net.dashboard('operator', 'alice')]);
 const { origin } = new URL(url);
 const screen = await newWindow(browser);
-// The browser's clock is a year ahead: no countdown may go by it.
+// Set the browser's clock a year ahead, to check that no countdown depends on it.
 await screen.context.addInitScript(() => { Date.now = () => performance.timeOrigin + performance.now() + 365 * 864e5; });
 const own = await screen.open(net.api);
 const page = await screen.open(url);
@@ -27,7 +27,7 @@ async function pressByKeyboard(tab, name) {
   });
 }
 
-test('only the token signs, and only from its own page', async () => {
+test('signing requires the token and the same origin', async () => {
   for (const tab of [own, page]) await shows(tab, '#mesh-sum', /^24 of 24 agents are up$/);
   assert.equal(page.url(), `${origin}/`);
   const authorization = `Bearer ${url.split('=')[1]}`;
@@ -42,10 +42,10 @@ test('only the token signs, and only from its own page', async () => {
   assert.deepEqual(await net.get('/v1/freezes'), []);
 });
 
-test('an event started here has the histogram of the API', async () => {
+test('event histogram matches the API', async () => {
   await page.getByRole('button', { name: 'Start an event…' }).click();
   await shows(page, '#order-said', /\d+ agents act .* are expected within 10 ms of T/);
-  assert.deepEqual(await net.get('/v1/events'), [], 'a preview starts nothing');
+  assert.deepEqual(await net.get('/v1/events'), [], 'a preview must not start an event');
   await page.click('#order-go');
   await shows(page, '#event-body', /agents acted within 10 ms of T/);
   // Late answers may correct the report.
@@ -64,9 +64,9 @@ test('an event started here has the histogram of the API', async () => {
   });
 });
 
-test('a vote is cast, and its title stays text', async () => {
+test('voting works and HTML in the title is escaped', async () => {
   await net.run('gov', 'propose', '<img src=//example.org>', 'hold_margin_ms=40', '--key', 'bob');
-  await shows(page, '#votes', /1\. <img src=\/\/example.org>.*No vote yetEnds in [1-9]/);
+  await shows(page, '#votes', /1\. <img src=\/\/example.org>.*No votes yetEnds in [1-9]/);
   await page.getByRole('button', { name: 'Vote on 1' }).click();
   await page.getByLabel('Sign as').selectOption('alice');
   await page.getByLabel('Choice').selectOption('no');
@@ -82,7 +82,7 @@ test('freeze and thaw by keyboard alone', async () => {
     await page.locator('dialog').waitFor({ state: 'hidden' });
     await pressByKeyboard(page, button);
     await page.keyboard.type(reason);
-    await shows(page, '#order-said', new RegExp(`${reason}With your signature it is in force at once`));
+    await shows(page, '#order-said', new RegExp(`${reason}It takes effect as soon as you sign`));
     await page.keyboard.press('Enter');
   }
   await order('Freeze…', '<b>drill</b>');
@@ -94,7 +94,7 @@ test('freeze and thaw by keyboard alone', async () => {
   await eventually(async () => assert.doesNotMatch(await page.textContent('#troubles'), /drill/));
 });
 
-test("the node's own page gives the finished command", async () => {
+test("the read-only dashboard shows the complete command", async () => {
   await pressByKeyboard(own, 'Freeze…');
   await own.keyboard.type("it's a drill");
   assert.equal(await own.textContent('#order-command'), `mesh30k freeze --scope global --reason 'it'\\''s a drill' --minutes 60 --api ${net.api}`);
@@ -103,17 +103,17 @@ test("the node's own page gives the finished command", async () => {
   assert.ok(await own.isHidden('dialog'));
 });
 
-test('an attached agent sits in a council, and what it earns is shown', async () => {
+test('council answers and earnings of an attached agent are shown', async () => {
   net.start('agent', 'attach', 'ada', '--', 'echo', '<i>no</i>');
   const plan = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}' };
   await eventually(async () => assert.equal((await fetch(`${net.api}/v1/councils/plan`, plan)).status, 200));
-  // On a machine that stalls an answer can miss T.
+  // Retry, because an answer can miss T on a stalled machine.
   await eventually(async () => {
     const question = `Is ${Math.round(performance.now()) * 2} prime?`;
     await page.getByRole('button', { name: 'Ask a council…' }).click();
     await page.getByLabel('When').selectOption('in 3 seconds');
     await page.getByLabel('Question').fill(question);
-    await shows(page, '#order-said', /A council of 1/);
+    await shows(page, '#order-said', /The council has 1 member\./);
     await page.click('#order-go');
     await shows(page, '#council', new RegExp(`revealed at.*${question}`, 's'));
     assert.match(await page.textContent('#council'), /<i>no<\/i>1 of 1: ada/);
@@ -124,18 +124,18 @@ test('an attached agent sits in a council, and what it earns is shown', async ()
   const [{ total }, { uses: [used] }] = [await net.get('/v1/earnings'), await net.get('/v1/carbon/report')];
   assert.deepEqual([total.energy_mj, total.carbon_ug], [used.energy_mj, used.carbon_ug]);
   assert.ok(total.income_uftns > 0 && total.income_uftns <= used.base_uftns, JSON.stringify([total, used]));
-  await shows(page, '.countries', /United States my node\d+ g/);
+  await shows(page, '.countries', /United States this node\d+ g/);
 });
 
-test('it fits a phone', async () => {
+test('layout fits a phone screen', async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360));
   await isAccessible(page);
 });
 
-test('eight tabs load, for hidden ones give their connection back', async () => {
+test('eight tabs load because hidden tabs release their connection', async () => {
   const tabs = [];
-  // A browser without a screen hides no tab by itself.
+  // A headless browser never hides tabs, so simulate it.
   const hide = () => Object.defineProperty(document, 'hidden', { value: true }).dispatchEvent(new Event('visibilitychange'));
   while (tabs.length < 7) {
     tabs.push(await screen.open(net.api));
@@ -145,14 +145,14 @@ test('eight tabs load, for hidden ones give their connection back', async () => 
   await Promise.all(tabs.map((tab) => tab.close()));
 });
 
-test('30,000 agents take under 8 ms a frame, and memory stays flat over 10,000 messages', async (context) => {
+test('30,000 agents take under 8 ms per frame, and memory stays flat over 10,000 messages', async (context) => {
   const apart = await newWindow(browser);
   const crowd = await openCrowd(apart, net.api);
   const tools = await apart.context.newCDPSession(crowd);
-  // Processor time, which a stalled machine does not lengthen.
+  // Measure CPU time, which a stalled machine does not inflate.
   await tools.send('Performance.enable', { timeDomain: 'threadTicks' });
   const metrics = async () => Object.fromEntries((await tools.send('Performance.getMetrics')).metrics.map(({ name, value }) => [name, value]));
-  // As a node sends them: the cells with every third state.
+  // Like a real node, send one mesh message per three state messages.
   const play = (messages) => crowd.evaluate(async (messages) => {
     for (let nth = 1; nth <= messages; nth += 1) {
       tell(nth % 4 ? 'state' : 'mesh');
@@ -177,16 +177,16 @@ test('30,000 agents take under 8 ms a frame, and memory stays flat over 10,000 m
   await apart.context.close();
 });
 
-test('the node is killed, comes back, and stops when it is told to', async () => {
-  // A preview is refused, and asked for again, while the mesh is not ready for it.
+test('dashboard tracks a node crash, restart and shutdown', async () => {
+  // Previews are refused and retried until the mesh is ready, so ignore those errors.
   assert.deepEqual(screen.complaints.filter((text) => !/status of 422.*preview$/.test(text)), []);
   process.kill(Number(pid), 'SIGKILL');
-  for (const tab of [own, page]) await shows(tab, '#troubles', /node does not answer/);
+  for (const tab of [own, page]) await shows(tab, '#troubles', /node is not responding/);
   const node = net.start('node', 'run', '--config', net.nodes[0].config, '--set', 'log.level=error');
   for (const tab of [own, page]) await shows(tab, 'body:not([data-stale]) #node-tiles', /Paid work1 task/);
   node.kill('SIGTERM');
   await eventually(() => assert.equal(node.exitCode, 0));
-  await shows(page, '#health', /No answer/);
+  await shows(page, '#health', /No response/);
   assert.deepEqual(screen.complaints.filter((text) => !text.startsWith('Failed to load resource')), []);
 });
 

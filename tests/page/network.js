@@ -1,4 +1,4 @@
-// A local network that runs, and commands at its first node.
+// Helpers that run commands against the first node of a running local network.
 
 import { execFile, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
@@ -22,7 +22,7 @@ export function network(program, folder) {
   async function dashboard(...keys) {
     const { stdout } = start('dashboard', ...keys.flatMap((key) => ['--key', key]));
     for await (const line of createInterface(stdout)) return JSON.parse(line).url;
-    throw new Error('the dashboard ended without an address');
+    throw new Error('the dashboard exited without printing a URL');
   }
 
   return {

@@ -15,7 +15,7 @@ after(() => browser.close().finally(net.end));
 async function begin(button) {
   await first.getByRole('button', { name: button }).click();
   await shows(first, '#order-effect', /5 agents.*2 operators must sign/);
-  await first.getByLabel('Why').fill('drill');
+  await first.getByLabel('Reason').fill('drill');
   await shows(first, '#order-said', /1 more must sign/);
   const [download] = await Promise.all([first.waitForEvent('download'), first.click('#order-go')]);
   await shows(first, '#order-said', /Not in force yet/);
@@ -26,23 +26,23 @@ async function begin(button) {
 async function offer(page, file, answer) {
   await page.keyboard.press('Escape');
   await page.getByRole('button', { name: 'Freeze…' }).click();
-  await page.getByRole('button', { name: 'I was sent a file…' }).click();
+  await page.getByRole('button', { name: 'Sign a received file…' }).click();
   await page.getByLabel('File').setInputFiles(file);
   await shows(page, '#order-said', answer);
 }
 
-test('a freeze goes from page to page, a thaw from page to terminal', async () => {
+test('a freeze is co-signed in a second dashboard, and a thaw in the CLI', async () => {
   for (const page of [first, second]) await shows(page, '#mesh-sum', /^5 of 5/);
   const freeze = await begin('Freeze…');
-  await offer(second, `${folder}/layout.json`, /no order to freeze or thaw/);
+  await offer(second, `${folder}/layout.json`, /not a freeze or thaw command/);
   const lasting = Buffer.from(readFileSync(freeze, 'utf8').replace('"valid_until": ', '$&1'));
-  await offer(second, { name: 'lasting.json', mimeType: 'application/json', buffer: lasting }, /could be used until/);
-  await offer(second, freeze, /^Freeze global until .*: drill.*in force at once/);
+  await offer(second, { name: 'lasting.json', mimeType: 'application/json', buffer: lasting }, /is valid until .*, but the limit is/);
+  await offer(second, freeze, /^Freeze global until .*: drill.*takes effect as soon as you sign/);
   assert.deepEqual(await net.get('/v1/freezes'), [], 'neither one signature nor a preview freezes');
   await second.click('#order-go');
   await second.locator('dialog').waitFor({ state: 'hidden' });
   await shows(first, '#mesh-sum', /^0 of 5/);
   await net.run('thaw', '--sign', await begin('Thaw…'), '--key', 'alice');
   await shows(first, '#mesh-sum', /^5 of 5/);
-  await offer(second, freeze, /was carried out/);
+  await offer(second, freeze, /was already executed/);
 });

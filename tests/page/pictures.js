@@ -1,5 +1,5 @@
-// node tests/page/pictures.js PROGRAM: starts local meshes, hurts one, and takes docs/figures/page-*.png.
-// With the address of a node after it: page-30000.png alone, of that mesh.
+// node tests/page/pictures.js PROGRAM: starts local meshes, injects faults and saves docs/figures/page-*.png.
+// With a node's URL as second argument, it saves only page-30000.png, from that node's mesh.
 // Needs .tools/browser.sh, pngquant and the font Inter.
 
 import assert from 'node:assert/strict';
@@ -20,7 +20,7 @@ async function take(name, page, colorScheme, fullPage = false, part = page) {
   writeFileSync(`${ROOT}docs/figures/page-${name}.png`, execFileSync('pngquant', ['--nofs', '--strip', '192', '-'], { input }));
 }
 
-/** Runs `scene` with a mesh that has just been started, and with the address of its dashboard once the demo is over. */
+/** Runs `scene` with a new mesh and a function that returns the dashboard's URL once the demo has finished. */
 async function withMesh(size, scene) {
   const home = mkdtempSync(`${tmpdir()}/mesh30k-pictures-`);
   const up = spawn(program, ['testnet', 'up', '--dir', `${home}/net`, ...size], { env: { HOME: home }, stdio: ['ignore', 'pipe', 'inherit'] });
@@ -57,22 +57,22 @@ async function usual(net, dashboard) {
   await page.setViewportSize({ width: 1440, height: 800 });
   await page.click('#freeze');
   await page.selectOption('[name=scope]', 'sector:1');
-  await page.getByLabel('Why').fill('A model answers nonsense');
-  await shows(page, '#order-said', /at once/);
+  await page.getByLabel('Reason').fill('A model returns invalid answers');
+  await shows(page, '#order-said', /as soon as you sign/);
   await take('order', page, 'light', false, page.locator('dialog'));
   await page.click('#order-go');
   await shows(page, '#legend', /frozen/);
   await page.locator('dialog').waitFor({ state: 'hidden' });
   await shows(page, '#notice', /^$/);
   await take('frozen', page, 'dark');
-  await net.run('thaw', '--scope', 'sector:1', '--reason', 'mended');
+  await net.run('thaw', '--scope', 'sector:1', '--reason', 'fixed');
   await shows(page, '#mesh-sum', /^600 of 600/);
 
-  // No voters, for two of one sector would take all of it along.
+  // Avoid voters, because stopping two in the same sector would take down the whole sector.
   const voters = (await net.get('/v1/mesh/tree')).sectors.flatMap((sector) => sector.voters);
   const statuses = await Promise.all(net.nodes.map(async ({ api }) => (await fetch(`http://${api}/v1/status`)).json()));
   const victims = net.nodes.filter((_, place) => !voters.includes(statuses[place].node)).slice(-2);
-  // Held, for the network starts again what ends.
+  // Use SIGSTOP, because the test network restarts nodes that exit.
   const pids = victims.map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
   await shows(page, '#legend', /offline 150/);

@@ -1,4 +1,4 @@
-// The page's scripts against the API's description.
+// Type-checks the dashboard's scripts against the OpenAPI description.
 
 import assert from 'node:assert/strict';
 import { readFileSync, readdirSync } from 'node:fs';
@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { ROOT, tool } from './browser.js';
 
 const [ts, openapi] = [tool('typescript'), tool('openapi-typescript')];
-const PAGE = `${ROOT}node/page/`;
+const PAGE = `${ROOT}node/server/dashboard/`;
 const OPTIONS = {
   allowJs: true, checkJs: true, noEmit: true, strictNullChecks: true, noUnusedLocals: true, skipLibCheck: true, types: [],
   target: ts.ScriptTarget.ES2023, module: ts.ModuleKind.ESNext, moduleResolution: ts.ModuleResolutionKind.Bundler,
@@ -22,13 +22,13 @@ async function errors(api) {
   return ts.formatDiagnostics(ts.getPreEmitDiagnostics(ts.createProgram(files, OPTIONS, host)), host);
 }
 
-test('the page reads only what the API describes', async () => assert.equal(await errors(description()), ''));
+test('the dashboard reads only fields that the API describes', async () => assert.equal(await errors(description()), ''));
 
-test('a field that is taken from an answer is missed', async () => {
+test('removing a response field causes a type error', async () => {
   const api = description();
   const taken = {
-    LiveState: 'next_target_us', LiveMesh: 'leads', MeshLayout: 'sectors', Trouble: 'advice', PaidWork: 'carbon_ug', ProposalRow: 'veto',
-    ReleaseErrorRow: 'from_us', IntensityAnswer: 'hosts', AnswerGroup: 'answer', BreakerRow: 'scope', FigureRow: 'met', Operators: 'threshold',
+    LiveState: 'next_target_us', LiveMesh: 'leads', MeshLayout: 'sectors', Alert: 'advice', PaidWork: 'carbon_ug', ProposalRow: 'veto',
+    ReleaseErrorRow: 'from_us', IntensityAnswer: 'hosts', AnswerGroup: 'answer', BreakerRow: 'scope', SliRow: 'met', Operators: 'threshold',
   };
   for (const [type, field] of Object.entries(taken)) delete api.components.schemas[type].properties[field];
   const found = await errors(api);

@@ -1,23 +1,23 @@
-//! The blocks of a node as others see them, through its API.
+//! Reads a node's chain through its API.
 
 use std::collections::BTreeMap;
 
 use mesh30k_api::blocks::BlockRow;
-use mesh30k_api::client::{ApiClient, ClientError};
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{Hash, Height, TxId};
 
-/// Final blocks of one node. A block's id covers the state root before it, so equal ids are equal states.
+/// The final blocks of one node. A block id commits to the parent state root, so equal ids imply equal states.
 #[derive(Clone, Debug, Default)]
 pub struct Chain {
-    /// By height; a node that took a snapshot lacks what lies before.
+    /// Maps each height to its block. A node that started from a snapshot lacks the earlier blocks.
     pub blocks: BTreeMap<Height, BlockRow>,
 }
 
 impl Chain {
-    /// All final blocks that a node has.
+    /// Fetches all final blocks that a node has.
     ///
     /// # Errors
-    /// When the node can't be asked.
+    /// Fails if the node is unreachable.
     pub fn fetch(client: &ApiClient) -> Result<Self, ClientError> {
         let tip = client.status()?.final_height;
         let mut blocks = BTreeMap::new();
@@ -33,7 +33,7 @@ impl Chain {
         Ok(Self { blocks })
     }
 
-    /// In which blocks each transaction is.
+    /// Maps each transaction id to the heights of the blocks that contain it.
     #[must_use]
     pub fn places(&self) -> BTreeMap<TxId, Vec<Height>> {
         let mut places: BTreeMap<TxId, Vec<Height>> = BTreeMap::new();
@@ -45,7 +45,8 @@ impl Chain {
         places
     }
 
-    /// The first block whose parent is not the block before it. Where there is none, the last id vouches for all.
+    /// Returns the height of the first block whose parent hash does not match the preceding block. `None` means that
+    /// the hash chain is intact.
     #[must_use]
     pub fn gap(&self) -> Option<Height> {
         let broken = |((_, below), (_, above)): &((&Height, &BlockRow), (&Height, &BlockRow))| above.parent != below.id;
@@ -53,18 +54,18 @@ impl Chain {
     }
 }
 
-/// One final block of a node.
+/// Fetches one final block from a node.
 ///
 /// # Errors
-/// When the node can't be asked or has no such block.
+/// Fails if the node is unreachable or does not have the block.
 pub fn block(client: &ApiClient, height: Height) -> Result<BlockRow, ClientError> {
     client.block(height)
 }
 
-/// The id of a final block of a node.
+/// Fetches the id of a final block from a node.
 ///
 /// # Errors
-/// When the node can't be asked or has no such block.
+/// Fails if the node is unreachable or does not have the block.
 pub fn block_id(client: &ApiClient, height: Height) -> Result<Hash, ClientError> {
     block(client, height).map(|row| row.id)
 }

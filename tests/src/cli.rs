@@ -1,4 +1,4 @@
-//! The binary as a person at a shell uses it, away from whatever else runs on this machine.
+//! Runs the `mesh30k` binary as a user would, isolated from everything else on this machine.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use crate::mesh::TestMesh;
 use crate::program::program;
 use crate::wait::wait_until;
 
-/// How long a command may take.
+/// The timeout for one command.
 const COMMAND_MAX: Duration = Duration::from_secs(60);
 
-/// What a command said.
+/// The exit code and output of a command.
 #[derive(Clone, Debug)]
-pub struct Answer {
-    /// Its exit code; none when a signal ended it.
+pub struct CommandOutput {
+    /// The exit code, or `None` if a signal ended the command.
     pub code: Option<i32>,
     /// Standard output.
     pub stdout: String,
@@ -27,7 +27,7 @@ pub struct Answer {
     pub stderr: String,
 }
 
-/// A shell with a home of its own, so that no running testnet and no key of this machine is found.
+/// Runs commands in an isolated home directory, so that they cannot find this machine's testnet or keys.
 #[derive(Debug)]
 pub struct Shell {
     home: PathBuf,
@@ -36,19 +36,19 @@ pub struct Shell {
 }
 
 impl Shell {
-    /// A shell whose home is `home`.
+    /// Creates a shell with `home` as its home directory.
     ///
     /// # Panics
-    /// When there is no binary.
+    /// Panics if the binary is missing.
     #[must_use]
     pub fn new(home: &Path) -> Self {
         Self { home: home.to_owned(), program: program(), variables: Vec::new() }
     }
 
-    /// A shell whose home is `home` and whose commands talk to the first node of `mesh`, with its keys.
+    /// Creates a shell whose commands use the first node of `mesh` and the mesh's keys.
     ///
     /// # Panics
-    /// When there is no binary, or the mesh's passphrase can't be read.
+    /// Panics if the binary is missing or the mesh's passphrase cannot be read.
     #[must_use]
     pub fn of(home: &Path, mesh: &TestMesh) -> Self {
         let layout = mesh.layout();
@@ -59,59 +59,60 @@ impl Shell {
             .with("MESH30K_PASSPHRASE", passphrase.trim())
     }
 
-    /// Where its commands run.
+    /// Returns the home directory, which is also the working directory of commands.
     #[must_use]
     pub fn home(&self) -> &Path {
         &self.home
     }
 
-    /// Sets a variable for all commands.
+    /// Sets an environment variable for all commands.
     #[must_use]
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Runs `mesh30k arguments..` to its end.
+    /// Runs `mesh30k arguments..` to completion.
     ///
     /// # Panics
-    /// When it can't be started or does not end.
+    /// Panics if the command cannot start or times out.
     #[track_caller]
-    pub fn run(&self, arguments: &[&str]) -> Answer {
+    pub fn run(&self, arguments: &[&str]) -> CommandOutput {
         let (out, err) = (self.home.join("stdout"), self.home.join("stderr"));
         let mut child = self.spawn(arguments, &out, &err);
         let pid = Pid::from_child(&child);
         let (ended, told) = mpsc::sync_channel(1);
         thread::spawn(move || ended.send(child.wait()));
         let Ok(status) = told.recv_timeout(COMMAND_MAX) else {
-            // Nothing may go on in the background of a test that failed.
+            // Do not leave a process running after a failed test.
             let _ = kill_process(pid, Signal::KILL);
             let (arguments, said) = (arguments.join(" "), read(&err));
             panic!("`mesh30k {arguments}` did not end within {} s; it said: {said}", COMMAND_MAX.as_secs());
         };
         let status = status.expect("own child");
-        Answer { code: status.code(), stdout: read(&out), stderr: read(&err) }
+        CommandOutput { code: status.code(), stdout: read(&out), stderr: read(&err) }
     }
 
-    /// Runs a command whose words hold no spaces, and gives what it printed.
+    /// Splits `command` at spaces, runs it, and returns its standard output.
     ///
     /// # Panics
-    /// When it fails.
+    /// Panics if the command fails.
     #[track_caller]
-    pub fn does(&self, command: &str) -> String {
+    pub fn run_ok(&self, command: &str) -> String {
         let answer = self.run(&command.split(' ').collect::<Vec<_>>());
         assert_eq!(answer.code, Some(0), "{command}: {answer:?}");
         answer.stdout
     }
 
-    /// Starts `mesh30k arguments..` as in another terminal; one at a time.
+    /// Starts `mesh30k arguments..` in the background. Only one such command may run at a time.
     #[must_use]
     pub fn start(&self, arguments: &[&str]) -> Background {
         let (out, err) = (self.home.join("background.stdout"), self.home.join("background.stderr"));
         Background { child: self.spawn(arguments, &out, &err), out, err }
     }
 
-    /// Starts lines of shell in a terminal called `name`, with `mesh30k` on the path. Signals reach what is begun with `exec`.
+    /// Starts a shell script in the background with `mesh30k` on the `PATH`. Its output files are named after `name`.
+    /// Use `exec` in the script for a command that must receive signals.
     #[must_use]
     pub fn paste(&self, name: &str, lines: &str) -> Background {
         let (out, err) = (self.home.join(format!("{name}.stdout")), self.home.join(format!("{name}.stderr")));
@@ -135,7 +136,7 @@ impl Shell {
     }
 }
 
-/// A command that runs beside the test; killed without warning when dropped.
+/// A background command. It is killed with SIGKILL when dropped.
 #[derive(Debug)]
 pub struct Background {
     child: Child,
@@ -144,21 +145,21 @@ pub struct Background {
 }
 
 impl Background {
-    /// What it has printed so far, then its log.
+    /// Returns the command's output so far: standard output, then standard error.
     #[must_use]
     pub fn said(&self) -> String {
         format!("{}\n{}", read(&self.out), read(&self.err))
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the command.
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("own child");
     }
 
-    /// Waits until it has printed these words, however they are broken into lines.
+    /// Waits until the standard output contains `words`, ignoring line wrapping.
     ///
     /// # Panics
-    /// When it does not.
+    /// Panics on timeout.
     #[track_caller]
     pub fn wait_for(&self, words: &str) {
         wait_until(&format!("it says `{words}`"), COMMAND_MAX, || {
@@ -166,36 +167,36 @@ impl Background {
         });
     }
 
-    /// Presses Ctrl-C and waits for its end.
+    /// Sends SIGINT (Ctrl-C) and waits for the command to exit.
     ///
     /// # Panics
-    /// When it does not end.
+    /// Panics on timeout.
     #[track_caller]
-    pub fn interrupt(self) -> Answer {
+    pub fn interrupt(self) -> CommandOutput {
         self.signal(Signal::INT);
         self.ended()
     }
 
-    /// Waits for its end.
+    /// Waits for the command to exit.
     ///
     /// # Panics
-    /// When it does not end.
+    /// Panics on timeout.
     #[track_caller]
-    pub fn ended(mut self) -> Answer {
+    pub fn ended(mut self) -> CommandOutput {
         let ended = || self.child.try_wait().expect("own child").ok_or_else(|| read(&self.err));
         let code = wait_until("it ends", COMMAND_MAX, ended).code();
-        Answer { code, stdout: read(&self.out), stderr: read(&self.err) }
+        CommandOutput { code, stdout: read(&self.out), stderr: read(&self.err) }
     }
 }
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // Both fail only when it is gone already.
+        // Both calls fail only if the process has already exited.
         let _ = (self.child.kill(), self.child.wait());
     }
 }
 
-/// A text with one space between its words.
+/// Collapses all whitespace in `text` to single spaces.
 #[must_use]
 pub fn unwrapped(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")

@@ -1,4 +1,4 @@
-//! What clients were promised, and whether it was kept.
+//! Durability checker: compares the acknowledgements that clients received with the final chain.
 
 use std::collections::BTreeMap;
 
@@ -6,64 +6,64 @@ use mesh30k_ledger::types::{AccountId, Height, TxId};
 
 use crate::chain::Chain;
 
-/// How far a node said a payment had come. From [`Self::Accepted`] on it is a promise: of a node that lives on the first,
-/// of the mesh the others.
+/// The highest acknowledged stage of a payment. A payment that is only [`Self::Accepted`] may be lost if its node
+/// stops. The later stages must survive node crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Acknowledged {
-    /// Sent; nobody answered.
+    /// Sent, but not acknowledged.
     Nothing,
-    /// Kept by the node it was sent to.
+    /// In the mempool of the node that received it.
     Accepted,
     /// Ordered by the validators.
     Ordered,
-    /// Certified.
+    /// In a certified block.
     Final,
 }
 
-/// One payment of a client.
+/// One payment by a client.
 #[derive(Clone, Debug)]
 pub struct Payment {
     pub id: TxId,
-    /// Who pays.
+    /// The payer.
     pub from: AccountId,
-    /// Who is paid.
+    /// The recipient.
     pub to: AccountId,
-    /// How much, uFTNS.
+    /// The amount in uFTNS.
     pub amount: u64,
-    /// What it costs, uFTNS.
+    /// The fee in uFTNS.
     pub fee: u64,
-    /// The furthest any node said it had come.
+    /// The highest stage that any node acknowledged.
     pub acknowledged: Acknowledged,
     pub final_at: Option<Height>,
-    /// Why a node refused or rejected it, if one did.
+    /// The reason, if a node refused or rejected the payment.
     pub refusal: Option<String>,
 }
 
-/// Payments of several clients and what their accounts began with.
+/// The payments of several clients and their initial balances.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// In the order of each client.
+    /// The payments, in each client's sending order.
     pub payments: Vec<Payment>,
-    /// Balances before the first payment, uFTNS.
+    /// Maps each account to its balance before the first payment, in uFTNS.
     pub before: BTreeMap<AccountId, u64>,
 }
 
 impl History {
-    /// Payments that were acknowledged at least so far.
+    /// Returns the number of payments that reached at least the given stage.
     #[must_use]
     pub fn count(&self, at_least: Acknowledged) -> usize {
         self.payments.iter().filter(|payment| payment.acknowledged >= at_least).count()
     }
 
-    /// Every promise that `chain` and the balances at its end do not keep, one sentence each.
+    /// Checks `chain` and the final balances against the acknowledgements. Returns one message per violation.
     #[must_use]
-    pub fn breaches(&self, chain: &Chain, after: &BTreeMap<AccountId, u64>) -> Vec<String> {
+    pub fn violations(&self, chain: &Chain, after: &BTreeMap<AccountId, u64>) -> Vec<String> {
         let places = chain.places();
-        let mut breaches = Vec::new();
+        let mut violations = Vec::new();
         let mut model = self.before.clone();
         for payment in &self.payments {
             let found = places.get(&payment.id).map_or(&[][..], Vec::as_slice);
-            breaches.extend(payment.breach(found));
+            violations.extend(payment.violation(found));
             if !found.is_empty() {
                 let paid = payment.amount.saturating_add(payment.fee);
                 model.entry(payment.from).and_modify(|balance| *balance = balance.saturating_sub(paid));
@@ -73,15 +73,15 @@ impl History {
         for (account, expected) in &model {
             let found = after.get(account);
             if found != Some(expected) {
-                breaches.push(format!("{account} has {found:?} uFTNS, the payments in the chain leave {expected}"));
+                violations.push(format!("{account} has {found:?} uFTNS, the payments in the chain leave {expected}"));
             }
         }
-        breaches
+        violations
     }
 }
 
 impl Payment {
-    fn breach(&self, found: &[Height]) -> Option<String> {
+    fn violation(&self, found: &[Height]) -> Option<String> {
         let Self { id, acknowledged, refusal, .. } = self;
         match (found, self.final_at) {
             ([], _) if *acknowledged > Acknowledged::Nothing => {

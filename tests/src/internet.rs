@@ -1,9 +1,9 @@
-//! A small internet of network namespaces: a backbone, servers on it, and homes behind routers. Its addresses exist nowhere else, and no
-//! cable leads out of it. Needs root, iproute2 and nftables.
+//! A simulated internet built from network namespaces: a backbone, public servers, and hosts behind NAT routers. It is
+//! isolated from the real network. Requires root, iproute2 and nftables.
 //!
 //! ```text
 //! server N ------------------------------ 10.N.0.2 --- backbone
-//! home N -- 192.168.1.2 --- router N ---- 10.N.0.2 -------'
+//! host N -- 192.168.1.2 --- router N ---- 10.N.0.2 -------'
 //! ```
 
 use std::fs::File;
@@ -13,18 +13,18 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// What a router does to connections (RFC 4787).
+/// The NAT behaviour of a router (RFC 4787).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Router {
-    /// Keeps ports, and lets only answers in.
+    /// Preserves source ports and admits only replies.
     PortRestricted,
-    /// Takes another port for each connection.
+    /// Uses a different external port for each connection.
     Symmetric,
-    /// Lets everybody in, as one with a forwarded port does.
+    /// Admits all inbound connections, like a router with port forwarding.
     FullCone,
 }
 
-/// A network namespace; gone when dropped.
+/// A network namespace, deleted when dropped.
 #[derive(Debug)]
 struct Namespace(String);
 
@@ -43,7 +43,8 @@ impl Namespace {
         assert!(run.status.success(), "{script}: {run:?}");
     }
 
-    /// A new namespace at `net`.2, on a cable to this one, which is its gateway `net`.1.
+    /// Creates a namespace with the address `net`.2 and links it to this one by a veth pair. This namespace becomes its
+    /// gateway, at `net`.1.
     fn attach(&self, name: &str, net: &str) -> Self {
         let far = Self::new(name).expect("one more namespace");
         self.sh(&format!("ip link add {name} type veth peer name uplink netns {}", far.0));
@@ -66,7 +67,7 @@ impl Drop for Namespace {
     }
 }
 
-/// The backbone.
+/// The backbone network.
 #[derive(Debug)]
 pub struct Internet {
     backbone: Namespace,
@@ -74,17 +75,17 @@ pub struct Internet {
 }
 
 impl Internet {
-    /// An empty one; none, which is said, where this process may not make it.
+    /// Creates an empty network. Prints a notice and returns `None` if the tools or privileges are missing.
     #[must_use]
     pub fn new() -> Option<Self> {
         let backbone = Command::new("nft").arg("--version").output().ok().and_then(|_| Namespace::new("backbone"));
         if backbone.is_none() {
-            eprintln!("NOT TESTED: homes behind routers, which needs root, iproute2 and nftables");
+            eprintln!("NOT TESTED: NAT traversal, which needs root, iproute2 and nftables");
         }
         Some(Self { backbone: backbone?, sites: 0 })
     }
 
-    /// A machine in an address range of its own, behind a router or not.
+    /// Adds a machine in its own address prefix, optionally behind a NAT router.
     pub fn machine(&mut self, router: Option<Router>) -> Machine {
         self.sites += 1;
         let net = format!("10.{}.0", self.sites);
@@ -92,7 +93,8 @@ impl Internet {
         let behind = router.map(|router| {
             let ports = if router == Router::Symmetric { "random,fully-random" } else { "" };
             let open = if router == Router::FullCone { "iifname uplink dnat to 192.168.1.2" } else { "" };
-            // Home routers drop what nobody asked for; one that refused it would spare its callers their timeouts.
+            // Drop unsolicited packets silently, as consumer routers do. Rejecting them would make dials fail at once
+            // instead of timing out.
             edge.sh(&format!(
                 "nft 'table ip router {{
                     chain leaving {{ type nat hook postrouting priority 100; oifname uplink masquerade {ports}; }}
@@ -106,7 +108,7 @@ impl Internet {
     }
 }
 
-/// A server, or a home with its router.
+/// A public server, or a host together with its NAT router.
 #[derive(Debug)]
 pub struct Machine {
     net: String,
@@ -116,26 +118,28 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The address that others see.
+    /// Returns the machine's public IP address.
     #[must_use]
     pub fn ip(&self) -> String {
         format!("{}.{}", self.net, self.host)
     }
 
-    /// From now on the calling thread is on this machine, and so are the sockets and processes it makes.
+    /// Moves the calling thread into this machine's network namespace. New sockets and child processes of the thread
+    /// inherit the namespace.
     pub fn enter(&self) {
         let file = File::open(format!("/run/netns/{}", self.behind.as_ref().unwrap_or(&self.edge).0)).unwrap();
         move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     }
 
-    /// Its router runs miniupnpd, with files in `dir`, and grants this external port alone; none, which is said, without that program.
+    /// Starts miniupnpd on the router, with its files in `dir`. Only the external port `port` may be mapped. Prints a
+    /// notice and returns `None` if miniupnpd is not installed.
     #[must_use]
     pub fn grant_port(&self, port: u16, dir: &Path) -> Option<PortMapper> {
         if Command::new("miniupnpd").arg("--version").output().is_err() {
             eprintln!("NOT TESTED: port mapping, which needs miniupnpd (Debian: miniupnpd-nftables)");
             return None;
         }
-        // It serves only a router with a public address, so it is told of one, which nobody uses.
+        // miniupnpd requires a public external address, so configure a dummy one.
         self.edge.sh(&format!(
             "nft 'table inet filter {{
                 chain miniupnpd {{ }}
@@ -151,19 +155,19 @@ impl Machine {
         Some(PortMapper(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap()))
     }
 
-    /// Nothing gets in or out any more.
+    /// Disconnects the machine from the network.
     pub fn unplug(&self) {
         self.edge.sh("ip link set uplink down");
     }
 
-    /// Its provider connects it anew, at another address. Behind a router nothing tells of it.
+    /// Assigns a new public address, as an ISP does on reconnection. A host behind a router is not notified.
     pub fn reconnect(&mut self) {
         self.host += 1;
         self.edge.take_address(&self.net, self.host);
     }
 }
 
-/// A router's daemon that forwards ports on request; ended when dropped.
+/// A router's port-mapping daemon, killed when dropped.
 #[derive(Debug)]
 pub struct PortMapper(Child);
 

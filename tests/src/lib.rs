@@ -1,4 +1,13 @@
-//! What whole-system tests stand on: a mesh of real node processes, payments with a memory, the command line.
+//! Harness for whole-system tests, which run the real `mesh30k` binary.
+//!
+//! - [`mesh`] starts a small mesh of node processes, and kills or restarts them.
+//! - [`cli`] runs commands in an isolated home directory. [`program`] locates the binary.
+//! - [`load`] sends payments continuously and records each acknowledgement.
+//! - [`chain`] fetches the final blocks, and [`history`] checks the acknowledgements against them.
+//! - [`internet`] simulates NAT routers with network namespaces.
+//! - [`wait`] polls a condition until a deadline. Tests do not sleep anywhere else.
+//!
+//! A fixture that fails panics, which fails the test.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a fixture that fails is a failed test")]
 
 pub mod chain;
@@ -8,4 +17,5 @@ pub mod internet;
 pub mod load;
 pub mod mesh;
 pub mod program;
+pub mod speed;
 pub mod wait;

@@ -1,4 +1,4 @@
-//! Clients that pay each other without a pause and remember what they were told.
+//! Load generator: clients that pay each other continuously and record every acknowledgement.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use mesh30k_api::client::wallet::Wallet;
-use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::transactions::{HexBody, TransactionRow};
+use mesh30k_client::wallet::Wallet;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, TxId, Uftns};
@@ -16,28 +16,28 @@ use mesh30k_ledger::types::{AccountId, TxId, Uftns};
 use crate::history::{Acknowledged, History, Payment};
 use crate::wait::{Stopwatch, wait_until};
 
-/// Payments of one client under way at a time.
+/// The maximum number of in-flight payments per client.
 const WINDOW: usize = 8;
-/// How long a client waits for its oldest payment before it looks at all of them again.
-const LOOK_MS: u64 = 250;
-/// How long a client may find nobody to talk to: all nodes may be starting again.
+/// Long-poll timeout for a client's oldest payment. The client then polls all its payments again.
+const LONG_POLL_MS: u64 = 250;
+/// Timeout for finding a reachable node. It is long because all nodes may be restarting at once.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// How long the payments under way may take after the last one was sent; they are valid for a minute.
+/// Timeout for in-flight payments to finish after the last one is sent. Payments are valid for one minute.
 const DRAIN_MAX: Duration = Duration::from_secs(75);
 
-/// One client: its wallet, whom it pays, and the nodes it talks to in order of preference.
+/// The configuration of one client: its wallet, its recipient, and its nodes in order of preference.
 pub struct Client {
-    /// Signs; its own node is the first it talks to.
+    /// Signs the payments. The wallet's node is the first one used.
     pub wallet: Wallet,
-    /// Is paid.
+    /// The recipient.
     pub to: AccountId,
-    /// Asked one after the other when one is gone.
+    /// The nodes to fail over between, in order.
     pub nodes: Vec<ApiClient>,
-    /// What a payment costs, by its weight.
+    /// The fee per unit of transaction weight.
     pub base_fee: Uftns,
 }
 
-/// Running clients.
+/// A set of running clients.
 pub struct Load {
     stop: Arc<AtomicBool>,
     settled: Arc<AtomicU64>,
@@ -50,7 +50,7 @@ impl Load {
     /// Starts a thread for each client.
     ///
     /// # Panics
-    /// When a client's account can't be read.
+    /// Panics if a client's account cannot be read.
     #[must_use]
     pub fn start(clients: Vec<Client>) -> Self {
         let (stop, settled, deaths) = (Arc::<AtomicBool>::default(), Arc::default(), Arc::default());
@@ -65,10 +65,10 @@ impl Load {
         Self { stop, settled, deaths, before, threads }
     }
 
-    /// Waits until so many more payments are final.
+    /// Waits until `payments` more payments are final.
     ///
     /// # Panics
-    /// When they are not within `within`.
+    /// Panics if that takes longer than `within`.
     #[track_caller]
     pub fn wait_for_more(&self, payments: u64, within: Duration) {
         let goal = self.settled.load(Ordering::Relaxed) + payments;
@@ -78,16 +78,16 @@ impl Load {
         });
     }
 
-    /// To be told when nodes that clients talk to are dead and before they are started again: a client may not notice a
-    /// node that is back at once, which owes nothing of what it only accepted.
+    /// Tells the clients that their nodes were killed, so that they resend accepted payments. Call this before
+    /// restarting the nodes. Otherwise a client may miss a quick restart and never resend a lost payment.
     pub fn nodes_died(&self) {
         self.deaths.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Lets the clients finish what is under way; what they were told.
+    /// Stops the clients, waits for in-flight payments, and returns the recorded history.
     ///
     /// # Panics
-    /// When a client did.
+    /// Panics if a client thread panicked.
     #[must_use]
     pub fn finish(self) -> History {
         self.stop.store(true, Ordering::Relaxed);
@@ -100,11 +100,12 @@ impl Load {
 struct Open {
     index: usize,
     signed: SignedTransaction,
-    /// In which session its node accepted it: a node that was lost meanwhile owes nothing, and it is sent again.
+    /// The [`Session`] in which a node accepted the payment. If the session has changed since, the payment may be lost,
+    /// so the client resends it.
     accepted_in: Option<Session>,
 }
 
-/// How often a client had turned elsewhere, and how often nodes had died.
+/// `(number of failovers, number of reported node crashes)`. Whenever it changes, accepted payments may have been lost.
 type Session = (u64, u64);
 
 struct Payer {
@@ -142,7 +143,7 @@ impl Payer {
     }
 
     fn pay(&mut self) {
-        // Amounts differ, so that one payment booked for another shows in the balances.
+        // Vary the amounts, so that the balances reveal it if two payments are confused.
         let amount = 1 + self.next_nonce % 97;
         let transfer = Transfer { to: self.client.to, amount: Uftns(amount), memo: String::new() };
         let signed = self.client.wallet.sign(self.next_nonce, Operation::Transfer(transfer));
@@ -173,11 +174,11 @@ impl Payer {
                 payment.refusal = None;
             }
             Err(ClientError::Refused(problem)) => self.payments[open.index].refusal = Some(problem.detail),
-            Err(_) => self.turn_elsewhere(),
+            Err(_) => self.fail_over(),
         }
     }
 
-    /// Looks at everything under way; waits on the oldest when nothing moved.
+    /// Polls all in-flight payments. Long-polls the oldest if none has progressed.
     fn look(&mut self) {
         let mut moved = false;
         for place in 0..self.open.len() {
@@ -193,19 +194,19 @@ impl Payer {
         let payments = &self.payments;
         self.open.retain(|open| payments[open.index].acknowledged < Acknowledged::Final);
         if let Some(oldest) = self.open.front().filter(|_| !moved).map(|open| open.signed.id()) {
-            let _ = self.ask(&oldest, LOOK_MS);
+            let _ = self.ask(&oldest, LONG_POLL_MS);
         }
     }
 
     fn ask(&mut self, id: &TxId, wait_ms: u64) -> Option<TransactionRow> {
         let row = self.client.nodes[self.node].get(&format!("/v1/transactions/{id}?wait_ms={wait_ms}"));
         if row.is_err() {
-            self.turn_elsewhere();
+            self.fail_over();
         }
         row.ok()
     }
 
-    /// Remembers what a node says of a payment; true when that is news.
+    /// Records the status that a node reported for a payment. Returns `true` if the payment progressed.
     fn note(&mut self, place: usize, row: &TransactionRow) -> bool {
         let payment = &mut self.payments[self.open[place].index];
         let said = match row.status.as_str() {
@@ -225,8 +226,8 @@ impl Payer {
         true
     }
 
-    /// The node is gone: the next one that answers.
-    fn turn_elsewhere(&mut self) {
+    /// Fails over to the next node that responds.
+    fn fail_over(&mut self) {
         self.turns += 1;
         let nodes = &self.client.nodes;
         self.node = wait_until("a client finds a node that answers", SILENCE_MAX, || {

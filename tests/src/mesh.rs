@@ -1,4 +1,4 @@
-//! A small mesh of real node processes, laid out and started as `mesh30k testnet up` does, that can be hurt.
+//! A small mesh of real node processes, with fault injection. It is set up in the same way as by `mesh30k testnet up`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
-use mesh30k_api::client::wallet::Wallet;
-use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::mesh::MeshTree;
 use mesh30k_api::status::Status;
+use mesh30k_client::wallet::Wallet;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
@@ -20,7 +20,7 @@ use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_terminal::Console;
 use mesh30k_testnet::launcher::Fleet;
 use mesh30k_testnet::layout::{Layout, NodeLayout};
-use mesh30k_testnet::process::{Environment, NodeProcess};
+use mesh30k_testnet::process::{NodeProcess, ResourceProfile};
 use mesh30k_testnet::ready;
 use mesh30k_testnet::size::Size;
 use mesh30k_testnet::stop::StopFlag;
@@ -29,18 +29,18 @@ use tempfile::TempDir;
 use crate::chain::{Chain, block_id};
 use crate::load::Client;
 use crate::program::program;
-use crate::wait::wait_until;
+use crate::wait::{OUTCOME_TIMEOUT, wait_until};
 
-/// How long a node may take to answer one question.
+/// The timeout for one API request.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// How long a node may take to come back and be where the others are.
+/// The time allowed for a node to restart and catch up.
 pub const RETURN_MAX: Duration = Duration::from_secs(45);
-/// How long one payment may take.
+/// The timeout for one payment.
 const PAYMENT_MAX: Duration = Duration::from_secs(20);
-/// Lines of each node's log that a failed test shows.
+/// Number of log lines to print per node when a test fails.
 const LOG_LINES: usize = 25;
 
-/// A running mesh. When it is dropped its processes are killed and its folder is removed; a failed test keeps the folder.
+/// A running mesh. Dropping it kills the processes and deletes its directory. A failed test keeps the directory.
 pub struct TestMesh {
     /// Alice's next nonce after the last [payment](Self::pay).
     paid_nonce: AtomicU64,
@@ -51,19 +51,19 @@ pub struct TestMesh {
 }
 
 impl TestMesh {
-    /// Starts a mesh and waits until it has formed. Nodes 1 to `validators` vote; the others observe.
+    /// Starts a mesh and waits until it has formed. Nodes 1 to `validators` are validators and the rest are observers.
     ///
     /// # Panics
-    /// When it does not form.
+    /// Panics if the mesh does not form.
     #[must_use]
     pub fn start(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |_| {})
     }
 
-    /// As [`Self::start`]; `prepare` may change the nodes' files before they run.
+    /// Like [`Self::start`], but `prepare` can edit the nodes' files before they start.
     ///
     /// # Panics
-    /// When it does not form.
+    /// Panics if the mesh does not form.
     #[must_use]
     pub fn start_with(nodes: usize, validators: usize, agents: u32, prepare: impl FnOnce(&mut Layout)) -> Self {
         let program = program();
@@ -81,82 +81,95 @@ impl TestMesh {
         mesh
     }
 
-    /// Where everything lies.
+    /// Like [`Self::start`], but with a longer voting period. Tests can then run several commands during a vote, even
+    /// on a busy machine.
+    ///
+    /// # Panics
+    /// Panics if the mesh does not form.
+    #[must_use]
+    pub fn start_for_voting(nodes: usize, validators: usize, agents: u32) -> Self {
+        Self::start_with(nodes, validators, agents, |layout| {
+            layout.genesis.parameters.0.insert(Parameter::VotingMs, 10_000);
+            layout.write().expect("the genesis is written");
+        })
+    }
+
+    /// Returns the layout of the mesh's files and nodes.
     #[must_use]
     pub const fn layout(&self) -> &Layout {
         &self.layout
     }
 
-    /// Numbers of all nodes.
+    /// Returns the numbers of all nodes.
     #[must_use]
     pub fn numbers(&self) -> Vec<u32> {
         self.layout.nodes.iter().map(|node| node.number).collect()
     }
 
-    /// Numbers of all nodes but one.
+    /// Returns the numbers of all nodes except `number`.
     #[must_use]
     pub fn others(&self, number: u32) -> Vec<u32> {
         self.numbers().into_iter().filter(|other| *other != number).collect()
     }
 
-    /// Where a node lies.
+    /// Returns the paths and addresses of a node.
     ///
     /// # Panics
-    /// When there is no such node.
+    /// Panics if the node does not exist.
     #[must_use]
     pub fn node(&self, number: u32) -> &NodeLayout {
         self.layout.nodes.iter().find(|node| node.number == number).expect("a node of the mesh")
     }
 
-    /// A client of a node.
+    /// Returns an API client for a node.
     #[must_use]
     pub fn api(&self, number: u32) -> ApiClient {
         ApiClient::with_timeout(&self.node(number).api_url(), ANSWER_MAX)
     }
 
-    /// What a node says of itself.
+    /// Fetches a node's status.
     ///
     /// # Errors
-    /// When it can't be asked.
+    /// Fails if the node is unreachable.
     pub fn status(&self, number: u32) -> Result<Status, ClientError> {
         self.api(number).status()
     }
 
-    /// The tree as a node sees it.
+    /// Fetches the mesh tree from a node.
     ///
     /// # Errors
-    /// When it can't be asked.
+    /// Fails if the node is unreachable.
     pub fn tree(&self, number: u32) -> Result<MeshTree, ClientError> {
         self.api(number).mesh_tree()
     }
 
-    /// The last final block of a living node.
+    /// Returns the final height of a running node.
     ///
     /// # Panics
-    /// When it can't be asked.
+    /// Panics if the node is unreachable.
     #[must_use]
     pub fn height(&self, number: u32) -> Height {
         self.status(number).expect("a node's status").final_height
     }
 
-    /// Number of the node that the ledger knows as `id`.
+    /// Returns the number of the node whose ledger id is `id`.
     ///
     /// # Panics
-    /// When none of the living nodes is it.
+    /// Panics if no running node has that id.
     #[must_use]
     pub fn number_of(&self, id: NodeId) -> u32 {
         let is_it = |number: &u32| self.status(*number).is_ok_and(|status| status.node == Some(id));
         self.numbers().into_iter().find(is_it).unwrap_or_else(|| panic!("no living node is number {id} on the ledger"))
     }
 
-    /// The validator that leads the ledger, as all living validators say.
+    /// Waits until all running validators agree on the ledger's leader, and returns its number.
     ///
     /// # Panics
-    /// When they do not come to agree.
+    /// Panics if they do not agree in time.
     #[must_use]
     pub fn leader(&self) -> u32 {
         let validators = self.layout.size.validators;
-        let leader = wait_until("the validators agree on a leader", Duration::from_secs(15), || {
+        let leader = wait_until("the validators agree on a leader", OUTCOME_TIMEOUT, || {
             let said: Vec<Option<NodeId>> =
                 (1..=validators).filter_map(|number| self.status(number).ok()).map(|status| status.leader).collect();
             match said.first() {
@@ -167,20 +180,20 @@ impl TestMesh {
         u32::try_from(leader.0).expect("validators have the first numbers")
     }
 
-    /// Kills a node without warning (SIGKILL); it is gone when this returns.
+    /// Kills a node with SIGKILL and waits for it to exit.
     pub fn kill(&mut self, number: u32) {
         self.process(number).kill();
     }
 
-    /// Tells a node to leave (SIGTERM) and waits until it is gone; false if it had to be killed.
+    /// Stops a node with SIGTERM and waits for it to exit. Returns `false` if it had to be killed.
     pub fn stop(&mut self, number: u32) -> bool {
         self.process(number).stop()
     }
 
-    /// Starts a node again on what it left.
+    /// Restarts a node on its existing data directory.
     ///
     /// # Panics
-    /// When it can't be started.
+    /// Panics if the node cannot be started.
     pub fn restart(&mut self, number: u32) {
         let node = self.node(number).clone();
         let config = node.config.to_str().expect("a UTF-8 path");
@@ -189,49 +202,49 @@ impl TestMesh {
         *self.process(number) = process;
     }
 
-    /// As [`Self::restart`], with a standard output and a standard error of its own, and much to write there.
+    /// Like [`Self::restart`], but with trace logging and the given standard output and standard error.
     ///
     /// # Panics
-    /// When it can't be started.
+    /// Panics if the node cannot be started.
     pub fn restart_writing(&mut self, number: u32, output: [Stdio; 2]) {
         let node = self.node(number).clone();
         let config = node.config.to_str().expect("a UTF-8 path");
         let arguments = ["node", "run", "--config", config, "--set", "log.level=trace"].map(str::to_owned);
-        let environment = Environment::default();
+        let environment = ResourceProfile::default();
         let started = NodeProcess::start_writing(environment, &node.name, &self.program, &arguments, &node.log, output);
         *self.process(number) = started.expect("a started node");
     }
 
-    /// One round of the supervisor of `mesh30k testnet up`.
+    /// Runs one pass of the `mesh30k testnet up` supervisor, which restarts crashed nodes.
     ///
     /// # Panics
-    /// When a node can't be started.
+    /// Panics if a node cannot be started.
     pub fn supervise(&mut self) {
         self.fleet.restart_crashed(&self.layout).expect("started nodes");
     }
 
-    /// Process id of a node.
+    /// Returns the process id of a node.
     pub fn pid(&mut self, number: u32) -> u32 {
         self.process(number).pid()
     }
 
-    /// How a node's process ended, if it did.
+    /// Returns the exit status of a node's process, if it has exited.
     pub fn ended(&mut self, number: u32) -> Option<ExitStatus> {
         self.process(number).ended()
     }
 
-    /// Everything a node has logged.
+    /// Returns a node's complete log.
     #[must_use]
     pub fn log(&self, number: u32) -> String {
         String::from_utf8_lossy(&fs::read(&self.node(number).log).unwrap_or_default()).into_owned()
     }
 
-    /// Waits until a node has the final block that `other` had when this was called.
+    /// Reads the current final height of node `other`, and waits until node `number` has that block.
     ///
     /// # Panics
-    /// When it takes longer than [`RETURN_MAX`].
+    /// Panics if that takes longer than [`RETURN_MAX`].
     #[track_caller]
-    pub fn wait_level(&mut self, number: u32, other: u32) {
+    pub fn wait_caught_up(&mut self, number: u32, other: u32) {
         let goal = self.height(other);
         let wanted = block_id(&self.api(other), goal).expect("the last final block");
         wait_until(&format!("node {number} has block {goal} of node {other}"), RETURN_MAX, || {
@@ -246,10 +259,11 @@ impl TestMesh {
         });
     }
 
-    /// Waits until all nodes have come to one height, and compares their blocks there. The blocks of the first are returned.
+    /// Waits until all nodes reach the same height and compares their blocks at that height. Returns the chain of node
+    /// 1.
     ///
     /// # Panics
-    /// When they do not come to the same height or differ.
+    /// Panics if the nodes do not reach that height or their blocks differ.
     #[track_caller]
     pub fn wait_same_chain(&mut self) -> Chain {
         let highest = self.numbers().into_iter().map(|number| self.height(number)).max().unwrap_or_default();
@@ -266,26 +280,27 @@ impl TestMesh {
         first
     }
 
-    /// A wallet of `name` (`operator`, `alice` or `bob`) at a node.
+    /// Returns the wallet of `name` (`operator`, `alice` or `bob`), connected to a node.
     ///
     /// # Panics
-    /// When the key can't be opened or the node can't be asked.
+    /// Panics if the key cannot be unlocked or the node is unreachable.
     #[must_use]
     pub fn wallet(&self, name: &str, number: u32) -> Wallet {
         let key = self.layout.unlock(name).expect("a key of the testnet");
-        // Its requests may wait at the node until something is final or complete.
+        // Use the default timeout, because wallet requests may long-poll for finality or completion.
         Wallet::open(ApiClient::new(&self.node(number).api_url()), key).expect("a wallet")
     }
 
-    /// Alice pays bob 1 uFTNS through a node, which shows that the ledger goes on.
+    /// Checks that the ledger makes progress by paying 1 uFTNS from Alice to Bob through a node.
     ///
     /// # Panics
-    /// When it is not final in time.
+    /// Panics if the payment is not final in time.
     #[track_caller]
     pub fn pay(&self, number: u32) {
         let transfer = Transfer { to: self.account("bob"), amount: Uftns(1), memo: String::new() };
         let wallet = self.wallet("alice", number);
-        // The payment before may be final at another node only, and its nonce would be signed again.
+        // This node may not have seen the previous payment yet. Wait until it has, to avoid reusing that payment's
+        // nonce.
         let nonce = wait_until(&format!("node {number} has the payment before"), PAYMENT_MAX, || match wallet.row() {
             Ok(row) if row.next_nonce >= self.paid_nonce.load(Ordering::Relaxed) => Ok(row.next_nonce),
             behind => Err(format!("{behind:?}")),
@@ -295,19 +310,19 @@ impl TestMesh {
         assert!(paid.is_ok(), "a payment through node {number}: {paid:?}");
     }
 
-    /// The account of `name`.
+    /// Returns the account of `name`.
     ///
     /// # Panics
-    /// When the key can't be opened.
+    /// Panics if the key cannot be unlocked.
     #[must_use]
     pub fn account(&self, name: &str) -> AccountId {
         KeyPolicy::single(self.layout.unlock(name).expect("a key of the testnet").public()).account()
     }
 
-    /// A client for the load: `from` pays `to`, talking to these nodes in this order.
+    /// Returns a load client that pays from `from` to `to`, using `nodes` in order.
     ///
     /// # Panics
-    /// When a key can't be opened or the first node can't be asked.
+    /// Panics if a key cannot be unlocked or the first node is unreachable.
     #[must_use]
     pub fn client(&self, from: &str, to: &str, nodes: &[u32]) -> Client {
         let first = nodes.first().copied().unwrap_or(1);
@@ -319,10 +334,10 @@ impl TestMesh {
         }
     }
 
-    /// Balances as a node has them at its last final block, uFTNS.
+    /// Returns the balances in uFTNS at a node's latest final block.
     ///
     /// # Panics
-    /// When it can't be asked.
+    /// Panics if the node is unreachable.
     #[must_use]
     pub fn balances(&self, number: u32, names: &[&str]) -> BTreeMap<AccountId, u64> {
         let balance = |name: &&str| {

@@ -1,19 +1,20 @@
-//! Where the binary under test is.
+//! Locates the binary under test.
 
 use std::path::PathBuf;
 
-/// Names the binary when it lies elsewhere than beside the tests.
+/// The environment variable that overrides the path of the binary.
 pub const PROGRAM_VARIABLE: &str = "CARGO_BIN_EXE_mesh30k";
 
-/// The `mesh30k` binary: the one named by [`PROGRAM_VARIABLE`], else the one cargo built beside this test.
+/// Returns the path of the `mesh30k` binary. It is the value of [`PROGRAM_VARIABLE`] if set, and otherwise the binary
+/// in cargo's target directory.
 ///
 /// # Panics
-/// When there is none.
+/// Panics if the binary does not exist.
 #[must_use]
 pub fn program() -> PathBuf {
     let named = std::env::var_os(PROGRAM_VARIABLE).map(PathBuf::from);
     let found = named.unwrap_or_else(|| {
-        // target/debug/deps/TEST or target/debug/HELPER
+        // The current executable is target/debug/deps/TEST or target/debug/HELPER, so search two parent directories.
         let test = std::env::current_exe().expect("a running test has a path");
         let folders = test.ancestors().skip(1).take(2).map(|folder| folder.join("mesh30k"));
         folders.into_iter().find(|path| path.is_file()).unwrap_or_else(|| test.with_file_name("mesh30k"))

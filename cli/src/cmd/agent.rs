@@ -1,4 +1,4 @@
-//! `mesh30k agent`: bring a program, a model or a person into the mesh.
+//! `mesh30k agent`: attaches programs, language models and people to the mesh as agents.
 
 mod attach;
 mod attempt;
@@ -13,12 +13,12 @@ mod trial;
 use anyhow::Result;
 use clap::Subcommand;
 use mesh30k_api::agents::{AttachedRow, CheckpointRow, LogRow};
-use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::work::Accepted;
-use mesh30k_core::attached::AgentName;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{grouped, millis};
+use mesh30k_types::agent_name::AgentName;
 use serde::Serialize;
 
 use crate::output::{from_now, json, line, lines, or_dash, percent, table};
@@ -27,41 +27,41 @@ use crate::units;
 
 const PYTHON_SDK: &str = include_str!("../../sdk/mesh30k.py");
 
-const ATTACH_HELP: &str = "\
-Examples:
+const ATTACH_HELP: &str = "Examples:
   mesh30k agent attach poet -- python3 poet.py
   mesh30k agent attach tally --resident -- python3 tally.py
   mesh30k agent attach --model qwen3:8b
   mesh30k agent attach --person anna --price 0.5
 
-A program is started for each task, reads it on stdin and prints the result.
-It runs with your rights and in no sandbox, on what anybody in the mesh sends.";
+The program runs once per task. It reads the input from stdin and writes the
+result to stdout. It is not sandboxed: it runs with your permissions, on
+untrusted input from any user of the mesh.";
 
-/// Bring a program, a model or a person into the mesh.
+/// Attach and manage agents: programs, models or people.
 #[derive(Subcommand)]
 pub(crate) enum Agent {
-    /// Attach an agent, try it once, and serve its work until Ctrl-C.
+    /// Attach an agent, run a trial task, and serve tasks until Ctrl-C.
     #[command(after_help = ATTACH_HELP)]
     Attach(Box<attach::Attach>),
-    /// The agents attached to this node.
+    /// List the agents attached to this node.
     #[command(after_help = "Example: mesh30k agent list")]
     List,
-    /// What an agent asks and how it fares.
+    /// Show an agent's price, load and reliability.
     #[command(after_help = "Example: mesh30k agent show poet")]
     Show { name: AgentName },
-    /// What an agent did last, and what its program said.
+    /// Show an agent's recent activity and its program's log output.
     #[command(after_help = "Example: mesh30k agent logs poet")]
     Logs { name: AgentName },
-    /// End an agent's part; what it works on goes on elsewhere.
+    /// Detach an agent; its running tasks move to other agents.
     #[command(after_help = "Example: mesh30k agent detach poet")]
     Detach { name: AgentName },
-    /// What is kept of this node's agents, and who has copies.
+    /// List the checkpoints of this node's agents and their replicas.
     #[command(after_help = "Example: mesh30k agent checkpoints")]
     Checkpoints,
-    /// Detach an agent and drop its state for good.
+    /// Detach an agent and permanently delete its state.
     #[command(after_help = "Example: mesh30k agent forget poet")]
     Forget { name: AgentName },
-    /// Print the Python SDK: one file without dependencies.
+    /// Print the Python SDK, a single file without dependencies.
     #[command(after_help = "Example: mesh30k agent sdk > mesh30k.py")]
     Sdk,
 }
@@ -71,21 +71,23 @@ impl Agent {
         let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
             Self::Attach(attach) => attach.run(session),
-            Self::List => tell(session, owner()?.get("/v1/agents")?, list),
-            Self::Show { name } => tell(session, owner()?.get(&format!("/v1/agents/{name}"))?, show),
-            Self::Logs { name } => tell(session, owner()?.get(&format!("/v1/agents/{name}/logs"))?, logs),
-            Self::Detach { name } => tell(session, detach(&owner()?, name)?, |_| line(format!("{name} is detached"))),
-            Self::Checkpoints => tell(session, owner()?.get("/v1/checkpoints")?, checkpoints),
+            Self::List => print_answer(session, owner()?.get("/v1/agents")?, list),
+            Self::Show { name } => print_answer(session, owner()?.get(&format!("/v1/agents/{name}"))?, show),
+            Self::Logs { name } => print_answer(session, owner()?.get(&format!("/v1/agents/{name}/logs"))?, logs),
+            Self::Detach { name } => {
+                print_answer(session, detach(&owner()?, name)?, |_| line(format!("{name} is detached")))
+            }
+            Self::Checkpoints => print_answer(session, owner()?.get("/v1/checkpoints")?, checkpoints),
             Self::Forget { name } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/forget"), &())?;
-                tell(session, answer, |_| line(format!("{name} is detached, and its state is dropped")))
+                print_answer(session, answer, |_| line(format!("{name} is detached and its state is deleted")))
             }
-            Self::Sdk => tell(session, PYTHON_SDK, lines),
+            Self::Sdk => print_answer(session, PYTHON_SDK, lines),
         }
     }
 }
 
-fn tell<T: Serialize>(session: &Session, answer: T, in_words: impl FnOnce(T)) -> Result<()> {
+fn print_answer<T: Serialize>(session: &Session, answer: T, in_words: impl FnOnce(T)) -> Result<()> {
     if session.wants_json() {
         return json(&answer);
     }
@@ -107,7 +109,7 @@ const fn state(row: &AttachedRow) -> &'static str {
 
 fn list(rows: Vec<AttachedRow>) {
     if rows.is_empty() {
-        return line("No agent is attached here; try `mesh30k agent attach shout -- tr a-z A-Z`.");
+        return line("No agents are attached to this node. Try `mesh30k agent attach shout -- tr a-z A-Z`.");
     }
     let cells = rows.into_iter().map(|row| {
         vec![
@@ -121,12 +123,12 @@ fn list(rows: Vec<AttachedRow>) {
             row.price_uftns.to_string(),
         ]
     });
-    table(&["name", "agent", "skill", "state", "done", "failed", "takes", "price"], &[1, 4, 5, 6, 7], cells.collect());
+    table(&["name", "agent", "skill", "state", "done", "failed", "median", "price"], &[1, 4, 5, 6, 7], cells.collect());
 }
 
 fn checkpoints(rows: Vec<CheckpointRow>) {
     if rows.is_empty() {
-        return line("Nothing is kept here: only attached agents have checkpoints.");
+        return line("No checkpoints on this node. Only attached agents have checkpoints.");
     }
     let cells = rows.into_iter().map(|row| {
         let copies = Vec::from_iter(row.copies.iter().map(|node| format!("node {node}"))).join(", ");
@@ -136,21 +138,21 @@ fn checkpoints(rows: Vec<CheckpointRow>) {
             grouped(row.state_bytes),
             row.state_hash.short(),
             from_now(TimeMs(wall_ms()), row.at),
-            if copies.is_empty() { "not of this one yet".to_owned() } else { copies },
+            if copies.is_empty() { "not replicated yet".to_owned() } else { copies },
         ]
     });
-    table(&["name", "agent", "bytes", "state", "saved", "copies"], &[1, 2], cells.collect());
+    table(&["name", "agent", "bytes", "state", "saved", "replicas"], &[1, 2], cells.collect());
 }
 
 fn show(row: AttachedRow) {
-    let takes = row.work_us.map(|(p50, p95)| format!("{}, 19 in 20 within {}", millis(p50), millis(p95)));
+    let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
     line(format!("{} is agent {}, {}", row.name, row.agent, state(&row)));
     line(format!("  skill     {}, {} for {}", row.skill, row.price_uftns, row.skill.unit()));
     line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
-    line(format!("  work      {} done, {} failed", row.done, row.failed));
-    line(format!("  takes     {}", or_dash(takes)));
-    line(format!("  reliable  {} (a newcomer begins at 90)", percent(row.reliability_ppm)));
-    line(format!("  energy    {:?}, as declared", row.energy).to_lowercase());
+    line(format!("  tasks     {} done, {} failed", row.done, row.failed));
+    line(format!("  duration  {}", or_dash(takes)));
+    line(format!("  reliable  {} (new agents start at 90 %)", percent(row.reliability_ppm)));
+    line(format!("  energy    {:?} (self-declared)", row.energy).to_lowercase());
 }
 
 fn logs(rows: Vec<LogRow>) {

@@ -1,4 +1,4 @@
-//! `mesh30k carbon`: who used and paid what, which intensity holds, credits and who owes them, purposes, savings, emergencies.
+//! `mesh30k carbon`: carbon reports, grid intensity, credits, task purposes, savings and climate emergencies.
 
 mod declare;
 mod oracle;
@@ -11,10 +11,10 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use mesh30k_api::carbon::{IntensityAnswer, OwnIntensity};
-use mesh30k_api::client::carbon_book::CarbonBook;
-use mesh30k_ledger::features::carbon::{IntensityBasis, IntensityInForce};
+use mesh30k_api::carbon::{IntensityAnswer, LocalIntensity};
+use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::operation::{Operation, RetireCredits, TransferCredits};
+use mesh30k_ledger::query::{IntensityBasis, IntensityInForce};
 use mesh30k_ledger::types::{AccountId, CarbonMass, NodeId, Region, TimeMs};
 use mesh30k_terminal::bar;
 
@@ -25,106 +25,108 @@ use crate::output::{json, line, or_dash, table};
 use crate::session::Session;
 use crate::units;
 
-/// Largest file of sums that is read.
+/// Maximum size of a report file.
 const FILE_BYTES_MAX: u64 = 256 * 1_024 * 1_024;
 
-/// Who used and paid what, which intensity holds, credits and who owes them, emergencies.
+/// Report carbon emissions; manage credits and climate emergencies.
 #[derive(Subcommand)]
 pub(crate) enum Carbon {
-    /// Who used what energy and carbon, and who paid what into which fund; checked to the unit.
+    /// Report energy use, emissions and payments, and check that the funds balance.
     #[command(
         after_help = "Examples:\n  mesh30k carbon report\n  mesh30k carbon report --by purpose --last-hours 24\n  mesh30k \
                             carbon report --account alice --csv > carbon.csv\n  mesh30k carbon report --file day.json"
     )]
     Report(ReportArgs),
-    /// Which grid intensity holds where, and from which source.
+    /// Show the carbon intensity of each country's grid and its source.
     #[command(after_help = "Examples:\n  mesh30k carbon intensity\n  mesh30k carbon intensity US --hours")]
     Intensity {
-        /// One country (ISO 3166 alpha-2); without it, those with oracles or hosts.
+        /// Country code (ISO 3166 alpha-2) [default: all countries with oracles or hosts]
         region: Option<Region>,
-        /// What held in each hour of the ledger's last day.
+        /// Show hourly values for the last 24 hours of block time.
         #[arg(long)]
         hours: bool,
-        /// Every country of the table.
+        /// Show all countries in the built-in table.
         #[arg(long, conflicts_with = "region")]
         all: bool,
     },
-    /// Credits, who holds and retired them, and what oracles say.
+    /// Show issued, held and retired carbon credits, and the oracles' intensity reports.
     #[command(after_help = "Example: mesh30k carbon credits")]
     Credits,
-    /// Retire credits of yours, for good: what a worker owes is set against them.
+    /// Permanently retire carbon credits; they count towards the emissions that your node must offset.
     #[command(after_help = "Example: mesh30k carbon retire 2.5g --key keys/account.key")]
     Retire {
-        /// How much: a number with t, kg, g, mg or ug.
+        /// Amount of CO2e, with a unit: t, kg, g, mg or ug.
         amount: CarbonMass,
-        /// The key of whose credits they are.
+        /// Key of the account that holds the credits.
         #[arg(long)]
         key: String,
     },
-    /// Give credits to another account.
+    /// Transfer carbon credits to another account.
     #[command(after_help = "Example: mesh30k carbon give 2.5g bob --key keys/account.key")]
     Give {
-        /// How much: a number with t, kg, g, mg or ug.
+        /// Amount of CO2e, with a unit: t, kg, g, mg or ug.
         amount: CarbonMass,
-        /// An account (ftns1...) or the name of a key.
+        /// Recipient: an account (ftns1...) or a key name.
         to: String,
-        /// The key of whose credits they are.
+        /// Key of the account that holds the credits.
         #[arg(long)]
         key: String,
     },
-    /// A node's declared machine, and what its owner owes in retired credits.
+    /// Show a node's declared hardware and the credits that its owner must retire.
     #[command(after_help = "Example: mesh30k carbon worker 2")]
     Worker {
-        /// The node's number.
+        /// Node ID.
         node: NodeId,
     },
-    /// Declare what your node's machine cost to make; its tasks report their share of it.
+    /// Declare the embodied carbon of your node's hardware; a share of it is attributed to each task.
     #[command(
         after_help = "Example: mesh30k carbon hardware --embodied 350kg --hours 35064 --slots 4 --key keys/account.key"
     )]
     Hardware(worker::HardwareArgs),
-    /// Where an account is: said by itself, attested by reviewers or oracles; decides on discounts, premiums and priority.
+    /// Declare or attest an account's country, which affects discounts, premiums and priority.
     #[command(subcommand)]
     Region(declare::RegionCommand),
-    /// What share of a node's energy is renewable, on site or contracted: said by its owner, attested by others.
+    /// Declare or attest a node's share of renewable energy (on-site or contracted).
     #[command(subcommand)]
     Renewable(declare::RenewableCommand),
-    /// Which climate emergencies are in force, what they took from whom, and which are being signalled.
+    /// List active and proposed climate emergencies, and the compute quota that they have reallocated.
     #[command(after_help = "Example: mesh30k carbon emergency")]
     Emergency,
-    /// Say, as an oracle or guardian, that there is a climate emergency, or that it is over; enough words within an hour make it so.
+    /// Signal the start or end of a climate emergency (oracles and guardians only).
+    ///
+    /// The change takes effect when a quorum of matching signals arrives within one hour.
     #[command(
         after_help = "Examples:\n  mesh30k carbon signal BD flood --hours 48 --key keys/account.key\n  mesh30k carbon signal \
                             BD --lift --key keys/account.key"
     )]
     Signal(oracle::SignalArgs),
-    /// Say, as an oracle, what a grid emits; the median of at least three holds.
+    /// Report a grid's carbon intensity (oracles only); the median of at least three reports applies.
     #[command(after_help = "Example: mesh30k carbon report-intensity US 395.2 --key keys/account.key")]
     ReportIntensity(oracle::ReportIntensityArgs),
-    /// What a task is for: declared by its requester, corrected by reviewers.
+    /// Declare, reclassify or show the purpose of a task.
     #[command(subcommand)]
     Purpose(purpose::PurposeCommand),
-    /// Savings against a registered baseline; attested ones are credited.
+    /// Claim or attest carbon savings against a baseline to earn credits.
     #[command(subcommand)]
     Saving(saving::Saving),
 }
 
-/// What of the report is shown.
+/// Arguments of `mesh30k carbon report`.
 #[derive(Args)]
 pub(crate) struct ReportArgs {
-    /// One table, whole: by account, agent, class, country, grid, purpose, sector, method or hour.
+    /// Show one full table, grouped by account, agent, class, country, grid, purpose, sector, method or hour.
     #[arg(long, value_name = "WHAT")]
     by: Option<Grouping>,
-    /// Only what this account asked for (ftns1... or the name of a key).
+    /// Include only tasks requested by this account (ftns1... or a key name).
     #[arg(long)]
     account: Option<String>,
-    /// Only the last hours of block time.
+    /// Include only the last N hours of block time.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=87_600))]
     last_hours: Option<u64>,
-    /// Every line as CSV.
+    /// Print all rows as CSV.
     #[arg(long, conflicts_with = "by")]
     csv: bool,
-    /// Sums that `testnet replay --out` wrote, instead of a node's.
+    /// Read the report from a file written by `testnet replay --out` instead of from a node.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -141,7 +143,7 @@ impl Carbon {
             }
             Self::Give { amount, to, key } => {
                 let op = TransferCredits { to: session.account(&to)?, amount_ug: amount.0 };
-                session.done(&key, Operation::TransferCredits(op), "credits given")
+                session.done(&key, Operation::TransferCredits(op), "credits transferred")
             }
             Self::Worker { node } => worker::show(session, node),
             Self::Hardware(args) => worker::declare(session, &args),
@@ -158,10 +160,10 @@ impl Carbon {
 
 fn report(session: &Session, args: &ReportArgs) -> Result<()> {
     let whole = match &args.file {
-        Some(path) => read_json(path, FILE_BYTES_MAX, "what `testnet replay carbon --out` writes")?,
-        None => CarbonBook::fetch(&session.client()?)?,
+        Some(path) => read_json(path, FILE_BYTES_MAX, "a report written by `testnet replay carbon --out`")?,
+        None => CarbonTotals::fetch(&session.client()?)?,
     };
-    // The funds are checked over everything, whatever is shown.
+    // Reconcile the fund balances against the full report, before rows are filtered by account or time.
     let failures = whole.failures();
     let account = args.account.as_deref().map(|text| find_account(session, &whole, text)).transpose()?;
     let from = args.last_hours.map(|hours| TimeMs(whole.time.0.saturating_sub(hours * 3_600_000)));
@@ -169,7 +171,7 @@ fn report(session: &Session, args: &ReportArgs) -> Result<()> {
     let wanted = whole
         .report()
         .only(|key| account.is_none_or(|account| account == key.requester) && from.is_none_or(|from| key.hour >= from));
-    let shown = CarbonBook { uses: wanted.rows().collect(), ..whole };
+    let shown = CarbonTotals { uses: wanted.rows().collect(), ..whole };
     if session.wants_json() {
         json(&shown)?;
     } else if args.csv {
@@ -187,14 +189,14 @@ fn report(session: &Session, args: &ReportArgs) -> Result<()> {
     Ok(())
 }
 
-fn find_account(session: &Session, book: &CarbonBook, text: &str) -> Result<AccountId> {
-    let named = book.names.iter().find(|(_, name)| *name == text).map(|(account, _)| *account);
+fn find_account(session: &Session, accounting: &CarbonTotals, text: &str) -> Result<AccountId> {
+    let named = accounting.names.iter().find(|(_, name)| *name == text).map(|(account, _)| *account);
     named.map_or_else(|| session.account(text), Ok)
 }
 
-fn csv(book: &CarbonBook) -> Result<()> {
+fn csv(accounting: &CarbonTotals) -> Result<()> {
     let mut titles: Option<Vec<String>> = None;
-    for row in &book.uses {
+    for row in &accounting.uses {
         let value = serde_json::to_value(row)?;
         let Some(fields) = value.as_object() else { continue };
         if titles.is_none() {
@@ -234,17 +236,17 @@ fn intensity(session: &Session, region: Option<Region>, hours: bool, all: bool) 
         let table = row.table_mg_per_kwh.map(units::intensity);
         vec![row.region.to_string(), units::intensity(row.mg_per_kwh), or_dash(table), basis(row, answer.time)]
     };
-    line(format!("At {}, the time of the last block:", units::utc(answer.time)));
+    line(format!("As of the latest block ({}):", units::utc(answer.time)));
     table(&["country", "g/kWh", "table", "source"], &[1, 2], answer.regions.iter().map(row).collect());
     line(format!("Table: {}.", answer.table_source));
     for row in answer.regions.iter().filter(|row| row.basis == IntensityBasis::Fallback) {
         line(format!(
-            "WARNING: {} is a FALLBACK: no table has this country; the mean of all countries stands in.",
+            "WARNING: {} is not in the intensity table; using the mean of all countries as a FALLBACK.",
             row.region
         ));
     }
-    answer.own.as_ref().map_or_else(
-        || line("This node reads no source of its own grid (carbon.source); its receipts state the ledger's figure."),
+    answer.local.as_ref().map_or_else(
+        || line("This node has no local intensity source (carbon.source); its receipts use the ledger's value."),
         |own| own_lines(own).iter().for_each(line),
     );
     Ok(())
@@ -252,10 +254,10 @@ fn intensity(session: &Session, region: Option<Region>, hours: bool, all: bool) 
 
 fn basis(row: &IntensityInForce, now: TimeMs) -> String {
     let ago = |at: TimeMs| format!("{} min ago", now.since_ms(at) / 60_000);
-    let stale = row.stale_since.map(|at| format!("; oracles last agreed {}, too long to count", ago(at)));
+    let stale = row.stale_since.map(|at| format!("; the oracles' median from {} is stale", ago(at)));
     let source = match row.basis {
-        IntensityBasis::Oracles { words, updated_at } => {
-            format!("live: median of {words} oracles, {}", ago(updated_at))
+        IntensityBasis::Oracles { reports, updated_at } => {
+            format!("live: median of {reports} oracles, {}", ago(updated_at))
         }
         IntensityBasis::AnnualAverage => "annual average".to_owned(),
         IntensityBasis::Fallback => "FALLBACK: mean of all countries".to_owned(),
@@ -263,7 +265,7 @@ fn basis(row: &IntensityInForce, now: TimeMs) -> String {
     source + &stale.unwrap_or_default()
 }
 
-fn own_lines(own: &OwnIntensity) -> Vec<String> {
+fn own_lines(own: &LocalIntensity) -> Vec<String> {
     let head = format!("This node's own source, {} (zone {}):", own.source, own.zone);
     let figure = match (own.mg_per_kwh, &own.fallback) {
         (Some(mg), _) => {
@@ -272,33 +274,33 @@ fn own_lines(own: &OwnIntensity) -> Vec<String> {
             format!("  hourly: {} g/kWh for {at}{estimated}; {} readings failed", units::intensity(mg), own.failures)
         }
         (None, why) => {
-            let why = why.as_deref().unwrap_or("nothing was read");
-            format!("  WARNING: FALLBACK to the ledger's figure: {why}; {} readings failed", own.failures)
+            let why = why.as_deref().unwrap_or("no reading is available");
+            format!("  WARNING: FALLBACK to the ledger's value: {why}; {} readings failed", own.failures)
         }
     };
     vec![head, figure]
 }
 
 fn intensity_hours(session: &Session, region: Option<Region>, answer: &IntensityAnswer) -> Result<()> {
-    let Some(region) = region else { return Err(UsageError("name a country for --hours, such as US".into()).into()) };
-    let book = CarbonBook::fetch(&session.client()?)?;
+    let Some(region) = region else { return Err(UsageError("--hours requires a country, such as US".into()).into()) };
+    let accounting = CarbonTotals::fetch(&session.client()?)?;
     let hour_ms = 3_600_000;
-    let last = book.time.0 / hour_ms;
-    let points: Vec<_> = book.intensities.iter().filter(|point| point.region == region).copied().collect();
+    let last = accounting.time.0 / hour_ms;
+    let points: Vec<_> = accounting.intensities.iter().filter(|point| point.region == region).copied().collect();
     if session.wants_json() {
         return json(&points);
     }
     let now = answer.regions.iter().find(|row| row.region == region);
     let table = now.and_then(|row| row.table_mg_per_kwh);
     let most = points.iter().map(|point| point.mg_per_kwh).chain(table).max().unwrap_or(0);
-    line(format!("{region}, hour by hour (UTC), as oracles brought it in force; g/kWh"));
+    line(format!("{region}: hourly carbon intensity reported by oracles (UTC, g/kWh)"));
     for hour in last.saturating_sub(23)..=last {
         let time = TimeMs(hour * hour_ms);
-        let point = points.iter().find(|point| point.hour == time && point.words > 0);
+        let point = points.iter().find(|point| point.hour == time && point.reports > 0);
         let (mg, source) = match (point, table) {
-            (Some(point), _) => (Some(point.mg_per_kwh), format!("live, {} oracles", point.words)),
+            (Some(point), _) => (Some(point.mg_per_kwh), format!("live, {} oracles", point.reports)),
             (None, Some(mg)) => {
-                (Some(mg), "nobody reported; the last median while fresh, else the annual average".to_owned())
+                (Some(mg), "no reports; the last median applies until stale, then the annual average".to_owned())
             }
             (None, None) => (None, "FALLBACK: mean of all countries".to_owned()),
         };
@@ -332,24 +334,30 @@ fn credits(session: &Session) -> Result<()> {
     if !rows.is_empty() {
         table(&["account", "held", "retired"], &[1, 2], rows);
     }
-    if answer.is_cut {
-        line("There are more accounts than are shown here.");
+    if answer.is_truncated {
+        line("The list is truncated; more accounts exist.");
     }
     let status = client.status()?;
     let rows: Vec<_> = answer
         .medians
         .iter()
         .map(|row| {
-            let words: Vec<String> = row.words.iter().map(|mg| units::intensity(*mg)).collect();
+            let reports: Vec<String> = row.reports.iter().map(|mg| units::intensity(*mg)).collect();
             let age = row.updated_at.map(|at| format!("{} min", status.final_time.since_ms(at) / 60_000));
-            let state = if row.is_fresh { "counts" } else { "does not count: too few words, or stale" };
-            vec![row.region.to_string(), units::intensity(row.mg_per_kwh), or_dash(age), state.into(), words.join(" ")]
+            let state = if row.is_fresh { "in use" } else { "not used: stale or too few reports" };
+            vec![
+                row.region.to_string(),
+                units::intensity(row.mg_per_kwh),
+                or_dash(age),
+                state.into(),
+                reports.join(" "),
+            ]
         })
         .collect();
     if rows.is_empty() {
-        line("No oracle has reported on any grid yet; the annual averages hold.");
+        line("No oracle has reported a grid intensity yet; annual averages apply.");
     } else {
-        table(&["country", "median g/kWh", "age", "state", "words"], &[1, 2], rows);
+        table(&["country", "median g/kWh", "age", "state", "reports"], &[1, 2], rows);
     }
     Ok(())
 }

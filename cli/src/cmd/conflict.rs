@@ -1,72 +1,72 @@
-//! `mesh30k conflict`.
+//! `mesh30k conflict`: inspects and resolves conflicts, and verifies a sector's conflict log.
 
 use anyhow::{Result, bail};
 use clap::{Subcommand, ValueEnum};
 use mesh30k_api::conflicts::{ConflictChain, ConflictList, ConflictRow};
-use mesh30k_core::conflict::{
-    ConflictId, ConflictRecord, Decider, Finding, Observation, RECORDS_KEPT, ResolveOrder, URGENT, Verdict,
+use mesh30k_ledger::types::Hash;
+use mesh30k_membership_core::conflict::{
+    ConflictDecision, ConflictId, ConflictRecord, Decider, Finding, Observation, RECORDS_KEPT, ResolveCommand, URGENT,
     verify_chain,
 };
-use mesh30k_ledger::types::Hash;
 
 use crate::output::{from_now, json, line, table};
 use crate::session::Session;
 use crate::units::utc;
 
-/// What contradicted, and who is in quarantine for it.
+/// Review and resolve conflicts (wrong answers) and quarantines.
 #[derive(Subcommand)]
 pub(crate) enum Conflict {
-    /// What waits for a person, by priority; then quarantines.
+    /// List open conflicts by priority, followed by quarantines.
     #[command(after_help = "Examples:\n  mesh30k conflict list\n  mesh30k conflict list --all --agent 17")]
     List {
-        /// Closed ones too.
+        /// Include closed conflicts.
         #[arg(long)]
         all: bool,
-        /// Only this sector.
+        /// Show only conflicts in this sector.
         #[arg(long)]
         sector: Option<u32>,
-        /// Only this agent.
+        /// Show only conflicts of this agent.
         #[arg(long)]
         agent: Option<u64>,
-        /// At most so many, 1 to 1000.
+        /// Maximum number of conflicts to list (1 to 1000).
         #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
         limit: u16,
     },
-    /// One conflict: who says what, and what was found.
+    /// Show a conflict with its evidence and verification result.
     #[command(after_help = "Example: mesh30k conflict show 0:17")]
     Show {
-        /// SECTOR:NUMBER, as the list has it.
+        /// Conflict ID (SECTOR:NUMBER), as shown by `conflict list`.
         id: ConflictId,
     },
-    /// Decide a conflict, or end the quarantine that it led to.
+    /// Resolve a conflict, or release its agent from quarantine.
     #[command(after_help = "Example: mesh30k conflict resolve 0:17 release --reason \"memory replaced\"")]
     Resolve {
-        /// SECTOR:NUMBER, as the list has it.
+        /// Conflict ID (SECTOR:NUMBER), as shown by `conflict list`.
         id: ConflictId,
-        /// What you decide.
+        /// Your decision.
         decision: Decision,
-        /// Why; it is logged with your signature.
+        /// Reason for the decision, logged with your signature.
         #[arg(long)]
         reason: String,
-        /// The operator key that signs.
+        /// Operator key to sign with.
         #[arg(long, default_value = "operator")]
         key: String,
     },
-    /// Check a sector's log against the ledger; --json exports it.
+    /// Verify a sector's conflict log against the ledger; add --json to export the log.
     #[command(after_help = "Example: mesh30k conflict verify 0")]
     Verify {
-        /// Number of the sector.
+        /// Sector ID.
         sector: u32,
     },
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Decision {
-    /// It is true; a lie or a wrong context means quarantine.
+    /// Confirm the report; the agent is quarantined if it gave a false answer or a wrong context hash.
     Uphold,
-    /// It is not true, or can't be shown.
+    /// Reject the report as false or unproven.
     Dismiss,
-    /// It was true, and the agent may work again.
+    /// Release the agent from quarantine; the report stays confirmed.
     Release,
 }
 
@@ -77,7 +77,7 @@ impl Conflict {
                 let if_none = match (sector.is_some() || agent.is_some(), all) {
                     (true, _) => "no conflict matches",
                     (false, true) => "no conflict is logged",
-                    (false, false) => "no conflict is open, and nobody is in quarantine",
+                    (false, false) => "no open conflicts and no agents in quarantine",
                 };
                 let sector = sector.map(|sector| format!("&sector={sector}")).unwrap_or_default();
                 let agent = agent.map(|agent| format!("&agent={agent}")).unwrap_or_default();
@@ -87,12 +87,12 @@ impl Conflict {
             Self::Show { id } => show(session, &session.client()?.get(&format!("/v1/conflicts/{id}"))?),
             Self::Resolve { id, decision, reason, key } => {
                 let verdict = match decision {
-                    Decision::Uphold => Verdict::Upheld,
-                    Decision::Dismiss => Verdict::Dismissed,
-                    Decision::Release => Verdict::Released,
+                    Decision::Uphold => ConflictDecision::Upheld,
+                    Decision::Dismiss => ConflictDecision::Dismissed,
+                    Decision::Release => ConflictDecision::Released,
                 };
                 let wallet = session.wallet(&key)?;
-                let order = wallet.order(ResolveOrder { conflict: id, verdict, reason });
+                let order = wallet.order(ResolveCommand { conflict: id, verdict, reason });
                 show(session, &wallet.client().post("/v1/conflicts/resolutions", &order)?)
             }
             Self::Verify { sector } => verify(session, sector),
@@ -118,14 +118,18 @@ fn list(session: &Session, list: &ConflictList, if_none: &str) -> Result<()> {
         };
         table(&["id", "priority", "agent", "what", "state", "when"], &[2], list.conflicts.iter().map(cells).collect());
         if list.matching > list.conflicts.len() as u64 {
-            line(format!("the first {} of {}; see --limit, --sector, --agent", list.conflicts.len(), list.matching));
+            line(format!(
+                "showing the first {} of {}; see --limit, --sector, --agent",
+                list.conflicts.len(),
+                list.matching
+            ));
         }
     } else if list.unanswered.is_empty() {
         line(if_none);
     }
     if !list.unanswered.is_empty() {
         let sectors: Vec<String> = list.unanswered.iter().map(ToString::to_string).collect();
-        bail!("the list lacks sector {}: no coordinator answered there; try again", sectors.join(", "));
+        bail!("the list is incomplete: no coordinator answered for sector {}; try again", sectors.join(", "));
     }
     Ok(())
 }
@@ -164,11 +168,13 @@ fn show(session: &Session, row: &ConflictRow) -> Result<()> {
     Ok(())
 }
 
-/// Why no rule decides. Who upholds a conflict should know that anybody can report one.
+/// Explains why the conflict was not resolved automatically.
+///
+/// Any node can file a report, so the operator needs to know the strength of the evidence before upholding one.
 const fn doubt(finding: &Finding) -> &'static str {
     match finding {
-        Finding::Polled { .. } => "no majority of hosts says which context is right",
-        _ => "there is only the reporter's word for it",
+        Finding::Polled { .. } => "no majority of hosts agrees on the correct context",
+        _ => "the report is not backed by independent evidence",
     }
 }
 
@@ -197,22 +203,22 @@ fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
 fn finding(finding: &Finding, observation: &Observation) -> String {
     let words = match (finding, observation.receipt()) {
         (Finding::Nothing, Some(_)) => "the task could not be run again",
-        (Finding::Nothing, None) => "asked again, its host signed no answer",
-        (Finding::Admitted, _) => "the reporter is its own host",
-        (Finding::Asked(answer), _) => match (answer.testimony.is_wrong(), answer.testimony.is_paradox()) {
-            (true, true) => "asked again, its host signed a wrong answer, stamped too early",
-            (true, false) => "asked again, its host signed a wrong answer",
-            (false, true) => "asked again, its host stamped the answer before the question",
-            (false, false) => "asked again, it answered rightly",
+        (Finding::Nothing, None) => "on recheck, the host returned no signed answer",
+        (Finding::Admitted, _) => "reported by the agent's own host",
+        (Finding::Asked(answer), _) => match (answer.response.is_wrong(), answer.response.is_paradox()) {
+            (true, true) => "on recheck, the host signed a wrong answer, timestamped before the question",
+            (true, false) => "on recheck, the host signed a wrong answer",
+            (false, true) => "on recheck, the host timestamped the answer before the question",
+            (false, false) => "on recheck, the agent answered correctly",
         },
         (Finding::Ran(output), Some(receipt)) if *output == receipt.report.output => {
-            "run again, the task gives what was signed"
+            "rerunning the task reproduced the signed output"
         }
-        (Finding::Ran(_), _) => "run again, the task gives another output than was signed",
+        (Finding::Ran(_), _) => "rerunning the task did not reproduce the signed output",
         (Finding::Polled { answer, poll }, _) => {
-            let signed = answer.testimony.context.short();
+            let signed = answer.response.context.short();
             return format!(
-                "its host signed {signed}; hosts are {} to {} for the expected",
+                "the host signed {signed}; {} hosts agree with the expected context and {} disagree",
                 poll.agreeing, poll.differing
             );
         }
@@ -231,17 +237,17 @@ fn verify(session: &Session, sector: u32) -> Result<()> {
         }
         chain.records.extend(more);
         if chain.records.len() as u64 > 2 * RECORDS_KEPT {
-            bail!("the coordinator of sector {sector} tells more records than a log keeps, {RECORDS_KEPT}");
+            bail!("the coordinator of sector {sector} returned more records than a log can hold ({RECORDS_KEPT})");
         }
     }
     check_whole(chain.records.first().map_or(1, |first| first.number), chain.records.len() as u64)?;
-    let (head, anchor) = (verify_chain(&chain.records)?, anchor(&chain.records, chain.anchored)?);
+    let (head, anchor) = (verify_chain(&chain.records)?, anchor(&chain.records, chain.attested_head)?);
     if session.wants_json() {
         return json(&chain);
     }
     match chain.records.first().zip(chain.records.last()) {
         Some((first, last)) => {
-            line(format!("sector {sector}: the chain holds from record {} to {}", first.number, last.number));
+            line(format!("sector {sector}: the hash chain is valid from record {} to {}", first.number, last.number));
             line(format!("head {head}"));
             line(anchor);
         }
@@ -250,24 +256,29 @@ fn verify(session: &Session, sector: u32) -> Result<()> {
     Ok(())
 }
 
-/// Any end of a chain verifies, so a coordinator could hide what came before.
-fn check_whole(first: u64, told: u64) -> Result<()> {
-    if first != 1 && told < RECORDS_KEPT {
-        bail!("the coordinator withholds the records before {first}: it tells {told}, and a log keeps {RECORDS_KEPT}");
+/// Checks that the coordinator did not omit the oldest records. Verifying hashes cannot detect this, because any suffix
+/// of a hash chain is also a valid chain.
+fn check_whole(first: u64, record_count: u64) -> Result<()> {
+    if first != 1 && record_count < RECORDS_KEPT {
+        bail!(
+            "the coordinator is withholding the records before {first}: it returned {record_count}, but a log keeps \
+             {RECORDS_KEPT}"
+        );
     }
     Ok(())
 }
 
-/// How far the ledger vouches for these records.
+/// Finds the record that matches the log's head hash on the ledger. Returns a sentence that says how much of the log is
+/// attested.
 fn anchor(records: &[ConflictRecord], anchored: Option<Hash>) -> Result<String> {
     let Some(anchored) = anchored.filter(|head| *head != Hash::ZERO) else {
-        return Ok("the ledger has anchored none of it in the last two days".to_owned());
+        return Ok("the ledger has no attestation of this log from the last two days".to_owned());
     };
     match records.iter().find(|record| record.hash() == anchored) {
-        Some(record) => Ok(format!("the ledger has anchored it up to record {}", record.number)),
+        Some(record) => Ok(format!("the ledger attests the log up to record {}", record.number)),
         None => bail!(
-            "no record has the head that the ledger anchored, {anchored}: the log was rewritten or lost, or has grown by \
-             more than {RECORDS_KEPT} records since"
+            "no record matches the log head on the ledger ({anchored}): the log was rewritten or lost, or has \
+             since grown by more than {RECORDS_KEPT} records"
         ),
     }
 }
@@ -277,15 +288,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_full_log_may_lack_its_beginning() {
+    fn only_full_log_may_omit_old_records() {
         assert_eq!(
-            [(1, 5), (2, 5), (2, RECORDS_KEPT)].map(|(first, told)| check_whole(first, told).is_ok()),
+            [(1, 5), (2, 5), (2, RECORDS_KEPT)].map(|(first, record_count)| check_whole(first, record_count).is_ok()),
             [true, false, true]
         );
     }
 
     #[test]
-    fn a_log_that_lacks_the_anchored_head_does_not_pass() {
+    fn rejects_log_without_attested_head() {
         assert!(anchor(&[], Some(Hash::ZERO)).is_ok());
         assert!(anchor(&[], Some(Hash::of(b"yesterday"))).is_err());
     }

@@ -1,12 +1,12 @@
-//! `mesh30k contribution`: what was given to the mesh and what it is paid; what speaks for an account.
+//! `mesh30k contribution`: contribution rewards and account reputation.
 
-use mesh30k_api::accounts::OwnContentRow;
+use mesh30k_api::accounts::OwnedContentRow;
 use mesh30k_api::contributions::{ContributionRow, ContributionsAnswer, EmissionRow};
 use mesh30k_ledger::features::auction::CONFIDENCE_MAX_PPM;
 use mesh30k_ledger::features::emission::{Contribution as Kind, ContributionRecord, EarningsRecord};
 use mesh30k_ledger::features::reputation::REPUTATION_START;
 use mesh30k_ledger::operation::{AttestContribution, ClaimContribution, Operation};
-use mesh30k_ledger::query::{OwnPay, SeatPay};
+use mesh30k_ledger::query::{AutomaticRewards, ValidatorReward};
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_terminal::bar;
 
@@ -16,56 +16,58 @@ use crate::units::utc;
 use anyhow::Result;
 use clap::Subcommand;
 
-/// Characters of a full bar.
+/// Width of a full bar, in characters.
 const BAR_WIDTH: usize = 20;
 
-/// Contributions and what they are paid; what speaks for an account.
+/// Claim contribution rewards and show account reputation.
 #[derive(Subcommand)]
 pub(crate) enum Contribution {
-    /// Claim payment for a contribution; reviewers attest it before anything is paid.
+    /// Claim a reward for a contribution; it is paid after reviewers attest it.
     #[command(
         after_help = "Examples:\n  mesh30k contribution claim research paper.pdf 25 --key alice\n  mesh30k contribution claim \
                             data 5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e 25 --key alice"
     )]
     Claim {
-        /// data, model, research, teaching, governance, safety or relaying; hosting and validating are paid by the ledger itself.
+        /// One of data, model, research, teaching, governance, safety or relaying. Hosting and validating are rewarded
+        /// automatically.
         kind: Kind,
-        /// What proves it, once on the whole ledger: a hash, or a file that is hashed. With your own content, its impact adds a bonus.
+        /// Evidence: a hash, or a file to hash. The ledger accepts each piece of evidence only once. If the hash
+        /// identifies content that you own, you earn a bonus based on its impact score.
         evidence: String,
-        /// What is asked, in FTNS.
+        /// Requested reward, in FTNS.
         amount: Uftns,
-        /// The contributor's key.
+        /// Key of the contributor.
         #[arg(long)]
         key: String,
     },
-    /// Say, as a reviewer, that a contribution is worth what is asked; the last word needed pays it.
+    /// Attest a contribution and its amount (reviewers only); the last required attestation pays it.
     #[command(after_help = "Example: mesh30k contribution attest \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key keys/account.key")]
     Attest {
-        /// The evidence it was claimed with: a hash, or the file itself.
+        /// Evidence of the claim: its hash, or the file.
         evidence: String,
-        /// The reviewer's key.
+        /// Key of a reviewer.
         #[arg(long)]
         key: String,
     },
-    /// One contribution.
+    /// Show a contribution.
     #[command(after_help = "Example: mesh30k contribution show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
-        /// The evidence it was claimed with: a hash, or the file itself.
+        /// Evidence of the claim: its hash, or the file.
         evidence: String,
     },
-    /// Contributions, and what each kind has left today.
+    /// List contributions and today's remaining budget for each kind.
     #[command(after_help = "Examples:\n  mesh30k contribution list\n  mesh30k contribution list --of alice")]
     List {
-        /// Only those of this account (ftns1... or a key).
+        /// Show only contributions of this account (ftns1... or a key name).
         #[arg(long, value_name = "ACCOUNT")]
         of: Option<String>,
     },
-    /// What speaks for an account: reputation, what the ledger pays it by itself, offices, content with its impact, contributions.
-    #[command(after_help = "Example: mesh30k contribution standing alice")]
-    Standing {
-        /// An account (ftns1...) or a key.
+    /// Show an account's reputation, automatic rewards, roles, content and contributions.
+    #[command(after_help = "Example: mesh30k contribution reputation alice")]
+    Reputation {
+        /// An account (ftns1...) or a key name.
         account: String,
     },
 }
@@ -81,11 +83,11 @@ impl Contribution {
             }
             Self::Attest { evidence, key } => {
                 let op = AttestContribution { evidence: hash_of(&evidence)? };
-                session.told(&key, Operation::AttestContribution(op))
+                session.execute_and_print(&key, Operation::AttestContribution(op))
             }
             Self::Show { evidence } => show(session, &evidence),
             Self::List { of } => list(session, of.as_deref()),
-            Self::Standing { account } => standing(session, &account),
+            Self::Reputation { account } => reputation(session, &account),
         }
     }
 }
@@ -98,7 +100,7 @@ fn show(session: &Session, evidence: &str) -> Result<()> {
     }
     let (record, names) = (&row.record, session.names());
     line(format!("contribution {evidence}"));
-    line(format!("  {} of {}, {} asked", record.kind, names.of(&record.account), record.amount));
+    line(format!("  {} by {}, {} requested", record.kind, names.of(&record.account), record.amount));
     match record.paid_at {
         Some(at) => line(format!("  paid {} at {}", record.paid, utc(at))),
         None => line("  not paid yet"),
@@ -117,18 +119,18 @@ fn list(session: &Session, of: Option<&str>) -> Result<()> {
         return json(&answer);
     }
     if answer.contributions.is_empty() {
-        line("No contribution was claimed.");
+        line("No contributions have been claimed.");
     } else {
         contribution_table(&answer.contributions, answer.needed, answer.time, &session.names());
     }
-    if answer.is_cut {
-        line("There are more contributions than are shown here.");
+    if answer.is_truncated {
+        line("The list is truncated; more contributions exist.");
     }
-    line("What each kind has for today (a day of block time, UTC):");
+    line("Today's budget by kind (UTC day of block time):");
     let most = answer.shares.iter().map(|row| row.share.0).max().unwrap_or(0);
     let cells = answer.shares.iter().map(|EmissionRow { kind, share, paid }| {
-        if kind.is_seen() {
-            let by_itself = "by the ledger itself".to_owned();
+        if kind.is_automatic() {
+            let by_itself = "paid automatically".to_owned();
             return vec![kind.to_string(), share.to_string(), String::new(), String::new(), by_itself];
         }
         let left = Uftns(share.0.saturating_sub(paid.0));
@@ -145,23 +147,23 @@ fn contribution_table(rows: &[ContributionRow], needed: u64, now: TimeMs, names:
             evidence.to_string(),
             record.kind.to_string(),
             record.amount.to_string(),
-            paid_words(record, needed, now),
+            payment_status(record, needed, now),
             names.of(&record.account),
         ]
     });
-    table(&["evidence", "kind", "asked", "paid", "by"], &[2], cells.collect());
+    table(&["evidence", "kind", "requested", "paid", "by"], &[2], cells.collect());
 }
 
-fn paid_words(record: &ContributionRecord, needed: u64, now: TimeMs) -> String {
+fn payment_status(record: &ContributionRecord, needed: u64, now: TimeMs) -> String {
     match record.paid_at {
         Some(at) => format!("{}, {}", record.paid, from_now(now, at)),
-        None => format!("not yet, {} of {needed} words", record.attested_by.len()),
+        None => format!("not yet, {} of {needed} attestations", record.attested_by.len()),
     }
 }
 
-fn standing(session: &Session, account: &str) -> Result<()> {
+fn reputation(session: &Session, account: &str) -> Result<()> {
     let account = session.account(account)?;
-    let answer = session.client()?.account_standing(&account)?;
+    let answer = session.client()?.account_reputation(&account)?;
     if session.wants_json() {
         return json(&answer);
     }
@@ -182,7 +184,7 @@ fn standing(session: &Session, account: &str) -> Result<()> {
                 last.because
             ));
         }
-        None => line(format!("    never changed; everybody begins with {REPUTATION_START}")),
+        None => line(format!("    never changed; all accounts start at {REPUTATION_START}")),
     }
     line(format!(
         "  confidence {:>8}     │{:<BAR_WIDTH$}│",
@@ -193,15 +195,15 @@ fn standing(session: &Session, account: &str) -> Result<()> {
         Some(last) => {
             let when = from_now(answer.time, last.updated_at);
             line(format!(
-                "    {} predictions met a receipt, the last one {when} in order {}",
+                "    {} predictions checked against receipts, most recently {when} in order {}",
                 last.predictions, last.because
             ));
         }
-        None => line("    no prediction met a receipt yet; everybody begins in the middle"),
+        None => line("    no predictions checked against receipts yet; all accounts start at the midpoint"),
     }
-    own_pay(&answer.pay, answer.time);
-    for office in &answer.offices {
-        line(format!("  {} until {}", office.office, utc(office.term.until)));
+    print_rewards(&answer.pay, answer.time);
+    for role in &answer.roles {
+        line(format!("  {} until {}", role.role, utc(role.term.until)));
     }
     if !answer.contents.is_empty() {
         content_table(&answer.contents);
@@ -211,44 +213,50 @@ fn standing(session: &Session, account: &str) -> Result<()> {
             session.client()?.get::<ContributionsAnswer>(&format!("/v1/contributions?account={account}"))?.needed;
         contribution_table(&answer.contributions, needed, answer.time, &names);
     }
-    if answer.is_cut {
-        line("There is more than is shown here.");
+    if answer.is_truncated {
+        line("The output is truncated.");
     }
     Ok(())
 }
 
-/// What the ledger pays an account by itself: what it had, what is coming, and why.
-fn own_pay(pay: &OwnPay, now: TimeMs) {
+/// Prints an account's paid and pending automatic rewards.
+fn print_rewards(pay: &AutomaticRewards, now: TimeMs) {
     match pay.paid {
         Some(EarningsRecord { validating, hosting, paid_at }) => {
             let last = from_now(now, paid_at);
-            line(format!("  the ledger itself paid {validating} for validating, {hosting} for hosting, last {last}"));
+            line(format!("  automatic rewards: {validating} for validating, {hosting} for hosting, last paid {last}"));
         }
-        None => line("  the ledger itself paid nothing yet"),
+        None => line("  automatic rewards: none paid yet"),
     }
     if let Some(until) = pay.locked_until {
-        line(format!("    nothing for any time before {}: a proven offence", utc(until)));
+        line(format!("    no rewards for any time before {} because of a proven offence", utc(until)));
     }
     match pay.seat {
-        Some(SeatPay { since, amount }) => {
-            line(format!("    {amount} for its seat since {}, with the first block of the next day (UTC)", utc(since)));
+        Some(ValidatorReward { since, amount }) => {
+            line(format!(
+                "    {amount} for its validator seat since {}, paid in the first block of the next UTC day",
+                utc(since)
+            ));
         }
-        None => line("    holds no seat of a validator"),
+        None => line("    holds no validator seat"),
     }
     for work in &pay.work {
-        let day = if work.is_over { "a day that is over" } else { "today, as things stand" };
-        line(format!("    {} for work of {day}, with whatever moves this account after that day", work.amount));
+        let day = if work.is_over { "on a past day" } else { "today (provisional)" };
+        line(format!("    {} for work done {day}, paid when the account is next updated after that day", work.amount));
         if let Some(of) = work.of {
             let (own, all, pool) = (work.weight, of.weight, of.hosting_pool());
-            line(format!("      it weighs {own} of {all}, which bring {pool} together"));
+            line(format!("      its weight is {own} of {all}, in a hosting pool of {pool}"));
         }
     }
     if pay.work.is_empty() {
-        line("    no work waits to be paid for: what counts are parts on which others paid a premium");
+        line(
+            "    no pending hosting reward; a task part counts towards it only if another account paid a premium \
+             on that part",
+        );
     }
 }
 
-fn content_table(rows: &[OwnContentRow]) {
+fn content_table(rows: &[OwnedContentRow]) {
     let cells = rows.iter().map(|row| {
         let stars = row.record.stars.saturating_mul(10).checked_div(row.record.ratings);
         vec![
@@ -266,7 +274,7 @@ fn content_table(rows: &[OwnContentRow]) {
     table(&headings, &[1, 2, 3, 4, 5, 6, 7], cells.collect());
 }
 
-/// What a kind weighs in the impact now, and how often it happened in all.
+/// Formats the impact score and the count of one activity (uses, downloads or citations) as `impact (count)`.
 fn of_kind(impact: u64, times: u64) -> String {
     format!("{impact} ({times})")
 }

@@ -1,4 +1,6 @@
-//! What the program says of itself to other programs: completions, man pages, the description of the API.
+//! Generates shell completions, man pages and the OpenAPI description.
+
+mod reference;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +18,7 @@ use crate::output::note;
     mesh30k completions bash > ~/.local/share/bash-completion/completions/mesh30k\n  \
     mesh30k completions fish > ~/.config/fish/completions/mesh30k.fish")]
 pub(crate) struct Completions {
-    /// Whose script to print.
+    /// Shell to generate completions for.
     shell: Shell,
 }
 
@@ -32,9 +34,12 @@ impl Completions {
 #[derive(Args)]
 #[command(after_help = "Example: mesh30k manual --out ~/.local/share/man/man1")]
 pub(crate) struct Manual {
-    /// The folder for the pages; it is made if it is missing.
+    /// Output directory, created if missing.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
+    /// Write the reference of commands, configuration, ledger parameters and errors as Markdown instead.
+    #[arg(long)]
+    markdown: bool,
 }
 
 impl Manual {
@@ -42,19 +47,25 @@ impl Manual {
         let mut program = Cli::command().disable_help_subcommand(true);
         program.build();
         let folder = self.out.display();
+        if self.markdown {
+            fs::create_dir_all(&self.out).with_context(|| format!("creating {folder}"))?;
+            return reference::pages(&program).into_iter().try_for_each(|(name, page)| {
+                fs::write(self.out.join(name), page).with_context(|| format!("writing {name} to {folder}"))
+            });
+        }
         let pages = fs::create_dir_all(&self.out).and_then(|()| write_pages(&program, &self.out));
         let pages = pages.with_context(|| format!("writing man pages to {folder}"))?;
-        note(format_args!("{pages} man pages are in {folder}."));
+        note(format_args!("Wrote {pages} man pages to {folder}."));
         Ok(())
     }
 }
 
-/// A page for the command and each below it; how many.
+/// Writes a man page for the command and each of its subcommands. Returns the number of pages.
 fn write_pages(command: &Command, folder: &Path) -> std::io::Result<usize> {
     let man = Man::new(command.clone()).source(concat!("mesh30k ", env!("CARGO_PKG_VERSION")));
     let mut page = Vec::new();
     man.render(&mut page)?;
-    // What follows the options is examples, whose lines must not be filled into a paragraph.
+    // The EXTRA section contains examples, so preserve its line breaks with `.nf`.
     let page = String::from_utf8_lossy(&page).replace(".SH EXTRA\n", ".SH NOTES\n.nf\n");
     fs::write(folder.join(man.get_filename()), page)?;
     let mut below = command.get_subcommands().filter(|below| !below.is_hide_set());
@@ -67,7 +78,7 @@ pub(crate) struct Openapi;
 
 impl Openapi {
     pub(crate) fn run(self) -> Result<()> {
-        serde_json::to_string_pretty(&mesh30k_node::api::description())?.lines().for_each(mesh30k_terminal::print);
+        serde_json::to_string_pretty(&mesh30k_server::description())?.lines().for_each(mesh30k_terminal::print);
         Ok(())
     }
 }

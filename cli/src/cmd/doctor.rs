@@ -1,4 +1,4 @@
-//! `mesh30k doctor`: what keeps a node from working, whether it runs or not.
+//! `mesh30k doctor`: diagnoses a node, whether or not it is running.
 
 use std::path::PathBuf;
 
@@ -11,24 +11,31 @@ use super::node::layers;
 use crate::diagnosis::facts::Facts;
 use crate::diagnosis::{Finding, State, checks};
 use crate::exit::UsageError;
-use crate::joined::Joined;
+use crate::joined::JoinedNode;
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// Find out what keeps this machine's node from working, and what to do.
+/// Diagnose problems with this machine's node and suggest fixes.
 #[derive(Args)]
-#[command(after_help = "Example: mesh30k doctor\n\nIt changes nothing, and ends with 1 while a check fails or waits.")]
+#[command(
+    after_help = "Example: mesh30k doctor\n\nThis command changes nothing. It exits with 1 if any check fails or is pending."
+)]
 pub(crate) struct Doctor {
-    /// The node's folder; that of the node that joined last when not given.
+    /// Data directory of the node [default: that of the most recently joined node]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
 impl Doctor {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
-        let nobody =
-            || UsageError("no node has joined here; run `mesh30k join NETWORK`, or name its folder with --dir".into());
-        let folder = Joined::folder_or(self.dir.as_deref())?.ok_or_else(nobody)?;
+        let nobody = || {
+            UsageError(
+                "no node has joined from this machine; run `mesh30k join NETWORK`, or pass a data \
+                 directory with --dir"
+                    .into(),
+            )
+        };
+        let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(nobody)?;
         let network = folder.network()?.ok_or_else(nobody)?;
         let config = layers(Some(&folder.config_file()), &[])?.finish()?;
         if !session.wants_json() {
@@ -42,7 +49,7 @@ impl Doctor {
             findings.iter().flat_map(Finding::lines).for_each(line);
         }
         match findings.iter().find(|finding| finding.state >= State::Wait) {
-            Some(first) => bail!("the node does not work yet; begin with the line `{}`", first.check),
+            Some(first) => bail!("the node is not working yet; start with the `{}` check", first.check),
             None => Ok(()),
         }
     }

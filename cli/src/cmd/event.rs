@@ -1,7 +1,7 @@
-//! `mesh30k event`: start events and see how they arrived.
+//! `mesh30k event`: starts synchronised events and reports how closely agents met the target time T.
 
 mod council;
-mod delegate;
+mod dispatch;
 mod gather;
 mod list;
 mod pipeline;
@@ -9,160 +9,176 @@ mod plan;
 mod steps;
 
 use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
-use mesh30k_api::client::events::{self, EventOrder, IfNear, When};
-use mesh30k_api::events::{EventReport, PlanAnswer};
+use mesh30k_api::events::{EventReport, PlanAnswer, Until};
 use mesh30k_api::harness::ReleaseRow;
-use mesh30k_core::event::{Agreement, EventId, EventKind, Session as EventSession, Strategy};
+use mesh30k_arrival_core::event::{
+    Agreement, EventId, EventKind, QuestionKind, Session as EventSession, Strategy, UnknownQuestion,
+};
+use mesh30k_client::events::{self, EventRequest, IfTooSoon, When};
+use mesh30k_client::{ApiClient, Liveness, in_parallel};
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId};
 use mesh30k_terminal::histogram;
 use serde::Serialize;
 
 use crate::files::read_json;
-use crate::output::{json, line, percent, sentence, table};
-use crate::session::Session;
+use crate::output::{json, line, note, percent, sentence, table};
+use crate::session::{Session, TESTNET_NODE_TIMEOUT};
 
-/// Largest file of a session that is read.
+/// Maximum size of a session file.
 const SESSION_BYTES_MAX: u64 = 64 << 10;
-/// How long after T the summary may take.
+/// How long to wait for the summary after T.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Start events and see how they arrived.
+/// Start synchronised events and inspect their timing.
 #[derive(Subcommand)]
 pub(crate) enum Event {
-    /// How soon T can be: the curve of lead against the share that arrives. Starts nothing.
+    /// Predict the share of agents on time for each lead time, without starting an event.
     #[command(after_help = "Examples: mesh30k event plan\n          \
-                            mesh30k event plan --sure 99.9% --classes C,D")]
+                            mesh30k event plan --confidence 99.9% --classes C,D")]
     Plan(EventOptions),
-    /// Everybody acts at one instant.
+    /// Make all agents act at the same target time T.
     #[command(after_help = "Examples: mesh30k event cascade --strategy hold --classes A,B,C\n          \
                             mesh30k event cascade --mode wave --sector 0\n          \
                             mesh30k event cascade --mode priority-first")]
     Cascade {
         #[command(flatten)]
         options: EventOptions,
-        /// In steps, each judged by its threshold: all at once (0.90), down the tree level by level (0.98), or class by
-        /// class (D 0.99, C 0.98, B 0.95, A 0.90, E 0.85).
-        #[arg(long, value_enum, conflicts_with_all = ["in_ms", "at_best", "anyway"])]
+        /// Run in steps: parallel (0.90), wave (0.98 at each tree level), or priority-first (by agent class: D 0.99, C
+        /// 0.98, B 0.95, A 0.90, E 0.85). Each number is the share of agents that must be ready in that step.
+        #[arg(long, value_enum, conflicts_with_all = ["in_ms", "at_best", "force"])]
         mode: Option<steps::Mode>,
-        /// A release has effects: who is not armed in time does not release by itself.
+        /// Mark the event as having side effects. Agents that are not ready by T then do not act on their own.
         #[arg(long)]
         effects: bool,
+        /// Wait until every agent answers or the deadline passes. By default, the command returns once the outcome is
+        /// decided.
+        #[arg(long)]
+        wait_all: bool,
     },
-    /// Everybody works on a question at one instant; enough of them must be ready in a window.
+    /// Ask all agents a question at T and check that enough are ready within a time window.
     #[command(after_help = "Examples: mesh30k event gather --window-ms 10 --min-ready 0.95\n          \
                             mesh30k event gather state --agents 3,17,204 --timeout-ms 5000\n          \
                             mesh30k event gather digest --input \"plan 7\" --classes D --capability infer")]
     Gather(gather::Gather),
-    /// Events one after the other: what one gathers is what the next is given.
+    /// Run gather events in sequence, passing each result to the next stage.
     #[command(after_help = "Examples: mesh30k event pipeline class digest\n          \
-                            mesh30k event pipeline A,B:state C:digest D:digest --min-ready 0.9 --go-on")]
+                            mesh30k event pipeline A,B:state C:digest D:digest --min-ready 0.9 --continue-on-partial")]
     Pipeline(pipeline::PipelineArgs),
-    /// Everybody is told something, and acknowledges what it was told.
+    /// Send a message to all agents and collect their acknowledgements.
     #[command(after_help = "Example: mesh30k event broadcast \"maintenance at noon\" --sector 0")]
     Broadcast {
-        /// What they are told.
+        /// Message to send.
         text: String,
+        /// Wait until every agent answers or the deadline passes. By default, the command returns once the outcome is
+        /// decided.
+        #[arg(long)]
+        wait_all: bool,
         #[command(flatten)]
         options: EventOptions,
     },
-    /// Everybody, or a sample, answers a question: their context hash, class or state.
+    /// Ask all agents, or a sample, for their context hash, class or state.
     #[command(after_help = "Examples: mesh30k event ask \"what is your context hash?\"\n          \
                             mesh30k event ask state --sample 100 --classes C,D")]
     Ask {
-        /// The question.
-        question: String,
-        /// Ask only so many, drawn at random from all who are meant.
+        /// Question to ask: context_hash, class, state or digest.
+        #[arg(value_parser = parse_question)]
+        question: QuestionKind,
+        /// Ask a random sample of this many matching agents.
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..=4_096))]
         sample: Option<u32>,
         #[command(flatten)]
         options: EventOptions,
     },
-    /// Attached agents answer a question each alone; all answers are revealed at one instant, so that none can copy.
+    /// Ask attached agents a question, and reveal all answers at once so that no agent can copy another's
+    /// (commit-reveal).
     #[command(after_help = "Examples: mesh30k event council \"Is 91 prime?\" --sample 5\n          \
                             mesh30k event council \"Ship it?\" --people --in-ms 120000 --out council.json")]
     Council(council::Council),
-    /// Checks the transcript of a council against the keys on the ledger: who said what.
+    /// Verify the signatures in a council transcript against the keys on the ledger.
     #[command(after_help = "Example: mesh30k event verify council.json")]
     Verify {
-        /// What `mesh30k event council --out` wrote.
+        /// Transcript written by `mesh30k event council --out`.
         file: PathBuf,
     },
-    /// A task to the best agent for it, found in the registry; paid and proven as every task.
-    #[command(after_help = "Examples: mesh30k event delegate hello --key alice\n          \
-                            mesh30k event delegate carbon_aggregate --input hours.csv --class D --max-score 500 --key bob")]
-    Delegate(delegate::Delegate),
-    /// Let another key start events for a while, without the operator's key at hand; prints the session.
+    /// Run a paid task on the agent that best matches your filters.
+    #[command(after_help = "Examples: mesh30k event dispatch hello --key alice\n          \
+                            mesh30k event dispatch carbon_aggregate --input hours.csv --class D --max-score 500 --key bob")]
+    Dispatch(dispatch::Dispatch),
+    /// Authorise another key to start events for a limited time, and print the signed session file.
     #[command(after_help = "Example: mesh30k event session --for alice --minutes 60 > alice.session")]
     Session {
-        /// Name of the key that may sign.
+        /// Name of the key to authorise.
         #[arg(long = "for", value_name = "KEY")]
         holder: String,
-        /// How long.
+        /// Session lifetime in minutes.
         #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=10_080))]
         minutes: u64,
-        /// The operator key that grants it.
+        /// Operator key that grants the session.
         #[arg(long, default_value = "operator")]
         key: String,
     },
-    /// The events that were started at the node, the newest first.
+    /// List the events started on this node, newest first.
     #[command(after_help = "Example: mesh30k event list")]
     List,
-    /// How an event arrived.
+    /// Show the timing report of an event.
     #[command(after_help = "Example: mesh30k event show 01976f3a5c2b4d5e6f708192a3b4c5d6")]
     Show {
-        /// Its id.
+        /// Event ID.
         id: EventId,
     },
 }
 
-/// What all kinds have in common.
+/// Options shared by all kinds of event.
 #[derive(Args)]
 pub(crate) struct EventOptions {
-    /// How arrival at T is brought about: hold until T, or throw so that it lands at T. When not given: hold; but `ask` and
-    /// a `broadcast` without --agents wait for no T unless this, --sure or --in-ms asks for one.
+    /// Delivery strategy: hold (deliver early; agents wait for T) or throw (time each message to arrive at T). The
+    /// default is hold. Exception: `ask` is sent immediately, and so is `broadcast` without --agents, unless you pass
+    /// --strategy, --confidence or --in-ms.
     #[arg(long, value_enum)]
     strategy: Option<StrategyName>,
-    /// The share that is to arrive at T, such as 99.9%; 100% waits for the slowest and a standby [default: 99%, or 100% of --agents]
-    #[arg(long = "sure", value_name = "SHARE", value_parser = plan::share_ppm)]
-    sure_ppm: Option<u32>,
-    /// T is so many milliseconds from now; the earliest feasible instant when not given.
+    /// Share of agents that should be ready at T, such as 99.9%. 100% allows enough time for the slowest agent and for
+    /// a standby to replace it [default: 99%, or 100% with --agents]
+    #[arg(long = "confidence", value_name = "SHARE", value_parser = plan::share_ppm)]
+    confidence_ppm: Option<u32>,
+    /// Set the target time T to this many milliseconds from now [default: the earliest feasible time]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(0..=86_400_000))]
     in_ms: Option<i64>,
-    /// When T is too near, take the earliest feasible instant instead.
+    /// If T is too soon, use the earliest feasible time instead.
     #[arg(long)]
     at_best: bool,
-    /// When T is too near, go all the same.
+    /// Start the event even if T is too soon.
     #[arg(long, conflicts_with = "at_best", requires = "in_ms")]
-    anyway: bool,
-    /// Only this sector.
+    force: bool,
+    /// Include only this sector.
     #[arg(long)]
     sector: Option<SectorId>,
-    /// Only these classes, A to F; all but F (people) when not given.
+    /// Include only these agent classes, A to F [default: all except F (people)]
     #[arg(long, value_delimiter = ',')]
     classes: Vec<AgentClass>,
-    /// Only agents with this capability; several are all needed.
+    /// Include only agents with this capability; repeat to require several.
     #[arg(long, value_name = "NAME")]
     capability: Vec<String>,
-    /// Only these agents, by number.
+    /// Include only these agent IDs.
     #[arg(long, value_delimiter = ',', value_name = "AGENTS")]
     agents: Vec<AgentId>,
-    /// 0 (background) to 3 (urgent); a degraded mesh refuses the lower ones.
+    /// Priority from 0 (background) to 3 (urgent); a degraded mesh refuses low priorities.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
     priority: u8,
-    /// The key that signs: an operator's, or that of a session.
+    /// Key to sign with: an operator key or a session key.
     #[arg(long, default_value = "operator")]
     key: String,
-    /// The session by which the key signs, as `mesh30k event session` printed it.
+    /// Session file that authorises the key, from `mesh30k event session`.
     #[arg(long, value_name = "FILE", value_parser = read_session)]
     session: Option<EventSession>,
 }
 
 fn read_session(path: &str) -> Result<EventSession, String> {
-    read_json(Path::new(path), SESSION_BYTES_MAX, "what `mesh30k event session` prints")
+    read_json(Path::new(path), SESSION_BYTES_MAX, "a session printed by `mesh30k event session`")
         .map_err(|error| sentence(&error))
 }
 
@@ -181,16 +197,16 @@ impl From<StrategyName> for Strategy {
     }
 }
 
-/// What `--json` prints.
+/// The `--json` output.
 #[derive(Serialize)]
 struct Output {
     #[serde(skip_serializing_if = "Option::is_none")]
     plan: Option<PlanAnswer>,
     report: EventReport,
-    /// Whether those who answered agree; none when nobody was asked anything.
+    /// The level of agreement among the answers. `None` if the event asked no question.
     #[serde(skip_serializing_if = "Option::is_none")]
     agreement: Option<Agreement>,
-    /// True release minus T by the machine's clock, where a local test network shows it.
+    /// Each agent's actual release time minus T, measured by the system clock. Available only on a local testnet.
     #[serde(skip_serializing_if = "Option::is_none")]
     true_errors_us: Option<Vec<i64>>,
 }
@@ -198,25 +214,25 @@ struct Output {
 impl Event {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
-            Self::Cascade { options, mode: Some(mode), effects } => {
-                let order = EventOrder { effects, ..options.order(EventKind::Cascade, Vec::new()) };
+            Self::Cascade { options, mode: Some(mode), effects, .. } => {
+                let order = EventRequest { effects, ..options.order(EventKind::Cascade, Vec::new()) };
                 steps::run(session, &options.key, mode, &council::with_time_for_programs(&session.client()?, order))
             }
-            Self::Cascade { options, mode: None, effects } => {
-                let order = EventOrder { effects, ..options.order(EventKind::Cascade, Vec::new()) };
-                start(session, &options, order)
+            Self::Cascade { options, mode: None, effects, wait_all } => {
+                let order = EventRequest { effects, ..options.order(EventKind::Cascade, Vec::new()) };
+                start(session, &options, order, options.until(wait_all))
             }
             Self::Plan(options) => plan::run(session, &options),
             Self::Gather(gather) => gather.run(session),
             Self::Pipeline(pipeline) => pipeline.run(session),
-            Self::Delegate(delegate) => delegate.run(session),
-            Self::Broadcast { text, options } => {
+            Self::Dispatch(dispatch) => dispatch.run(session),
+            Self::Broadcast { text, wait_all, options } => {
                 let order = options.order(EventKind::Broadcast, text.into_bytes());
-                start(session, &options, order)
+                start(session, &options, order, options.until(wait_all))
             }
             Self::Ask { question, sample, options } => {
-                let order = options.order(EventKind::Ask, question_word(&question).into_bytes());
-                start(session, &options, EventOrder { sample, ..order })
+                let order = options.order(EventKind::Ask, question.name().into());
+                start(session, &options, EventRequest { sample, ..order }, Until::Complete)
             }
             Self::Session { holder, minutes, key } => {
                 let holder = session.public(&holder)?;
@@ -228,44 +244,54 @@ impl Event {
             Self::List => list::run(session),
             Self::Show { id } => {
                 let report = events::show(&session.client()?, id)?;
-                print(session, None, report, None)
+                print(session, &session.testnet_nodes(), None, report, None)
             }
         }
     }
 }
 
-/// What agents can be asked.
-const QUESTIONS: [&str; 4] = ["context_hash", "class", "state", "digest"];
-
-/// The word that agents know for a question put in more words.
-fn question_word(question: &str) -> String {
-    let plain = question.to_lowercase().replace([' ', '-'], "_");
-    QUESTIONS.into_iter().find(|word| plain.contains(word)).map_or_else(|| question.to_owned(), str::to_owned)
+/// Extracts a question keyword from free text, such as "what is your context hash?".
+fn parse_question(text: &str) -> Result<QuestionKind, UnknownQuestion> {
+    let plain = text.to_lowercase().replace([' ', '-'], "_");
+    QuestionKind::ALL.into_iter().find(|kind| plain.contains(kind.name())).map_or_else(|| text.parse(), Ok)
 }
 
 impl EventOptions {
     fn when(&self) -> When {
-        let if_near = match (self.at_best, self.anyway) {
-            (true, _) => IfNear::Best,
-            (false, true) => IfNear::Go,
-            (false, false) => IfNear::Refuse,
+        let if_near = match (self.at_best, self.force) {
+            (true, _) => IfTooSoon::Best,
+            (false, true) => IfTooSoon::Go,
+            (false, false) => IfTooSoon::Refuse,
         };
         self.in_ms.map_or(When::Best, |ms| When::In { us: ms.saturating_mul(1_000), if_near })
     }
 
-    /// The event these options want.
-    fn order(&self, kind: EventKind, payload: Vec<u8>) -> EventOrder {
-        // Only what is held reaches a program; sent at once, its node would acknowledge for one that is not even there.
+    /// Returns the event state to wait for.
+    ///
+    /// `--agents` and `--confidence` imply a stricter requirement than the default quorum, so both wait for the final
+    /// counts.
+    fn until(&self, wait_all: bool) -> Until {
+        if wait_all || self.confidence_ppm.is_some() || !self.agents.is_empty() {
+            Until::Complete
+        } else {
+            Until::Decided
+        }
+    }
+
+    /// Builds the event request from these options.
+    fn order(&self, kind: EventKind, payload: Vec<u8>) -> EventRequest {
+        // Use the hold strategy for a broadcast to named agents. Attached programs receive only hold events. The node
+        // would acknowledge an immediate event itself, even with the program offline.
         let only_informs = kind == EventKind::Ask || kind == EventKind::Broadcast && self.agents.is_empty();
-        let usual = if only_informs && self.in_ms.is_none() && self.sure_ppm.is_none() {
+        let usual = if only_informs && self.in_ms.is_none() && self.confidence_ppm.is_none() {
             Strategy::AtOnce
         } else {
             Strategy::Hold
         };
-        EventOrder {
+        EventRequest {
             kind,
             when: self.when(),
-            sure_ppm: self.sure_ppm,
+            confidence_ppm: self.confidence_ppm,
             sector: self.sector,
             classes: self.classes.clone(),
             capabilities: self.capability.clone(),
@@ -273,53 +299,78 @@ impl EventOptions {
             payload,
             priority: self.priority,
             session: self.session,
-            ..EventOrder::cascade(self.strategy.map_or(usual, Strategy::from))
+            ..EventRequest::cascade(self.strategy.map_or(usual, Strategy::from))
         }
     }
 }
 
-fn start(session: &Session, options: &EventOptions, order: EventOrder) -> Result<()> {
+fn start(session: &Session, options: &EventOptions, order: EventRequest, until: Until) -> Result<()> {
     let order = council::with_time_for_programs(&session.client()?, order);
     let wallet = session.wallet(&options.key)?;
-    let (started, report) = events::run(&wallet, &order, SUMMARY_TIMEOUT)?;
+    let started = events::start(&wallet, &order)?;
+    // Check which testnet nodes are up while the event runs. Later queries can then skip suspended nodes instead of
+    // timing out.
+    let nodes = session.testnet_nodes();
+    let (report, nodes) = thread::scope(|scope| {
+        let probed = scope.spawn(|| responsive_nodes(nodes));
+        (events::wait_until(wallet.client(), &started, until, SUMMARY_TIMEOUT), probed.join().unwrap_or_default())
+    });
+    let report = report?;
     if !session.wants_json() && !report.at_once {
         let plan = &started.plan;
         line(format!(
-            "event {}: {} agents, lead {} ms, predicted within the window {}",
+            "event {}: {} agents, lead time {} ms, predicted within the window {}",
             started.id,
             plan.enrolled,
             started.at_us.saturating_sub(plan.now_us) / 1_000,
             percent(plan.predicted_hit_ppm)
         ));
     }
-    let told = (order.kind == EventKind::Broadcast).then(|| Hash::of(&order.payload));
-    let judged = check_conflicts(&report, order.kind);
-    print(session, Some(started.plan), report, told)?;
+    let payload_hash = (order.kind == EventKind::Broadcast).then(|| Hash::of(&order.payload));
+    let judged = check_conflicts(&report);
+    print(session, &nodes, Some(started.plan), report, payload_hash)?;
     judged
 }
 
-/// `told` is the hash of what a broadcast told, by which its acknowledgements are judged.
-fn print(session: &Session, plan: Option<PlanAnswer>, report: EventReport, told: Option<Hash>) -> Result<()> {
-    let truth = events::truth(&session.testnet_nodes(), report.event)?;
+fn responsive_nodes(nodes: Vec<ApiClient>) -> Vec<ApiClient> {
+    let probes = in_parallel(&nodes, |node| node.probe(TESTNET_NODE_TIMEOUT));
+    nodes.into_iter().zip(probes).filter(|(_, probe)| *probe == Liveness::Up).map(|(node, _)| node).collect()
+}
+
+/// Prints an event's report. For a broadcast, `payload_hash` is the payload hash that acknowledgements must match.
+fn print(
+    session: &Session,
+    testnet_nodes: &[ApiClient],
+    plan: Option<PlanAnswer>,
+    report: EventReport,
+    payload_hash: Option<Hash>,
+) -> Result<()> {
+    let truth = events::truth(testnet_nodes, report.event)?;
     if session.wants_json() {
         let true_errors_us = truth.map(|rows| rows.iter().map(|row| row.error_us).collect());
         let agreement = agreement_of(&report);
         return json(&Output { plan, report, agreement, true_errors_us });
     }
+    if report.state == "decided" {
+        note(format_args!(
+            "The quorum is decided; {} of {} agents have not answered yet. For the final counts, run `mesh30k event show {}`.",
+            report.transit, report.enrolled, report.event
+        ));
+    }
     if report.at_once {
         line(format!("event {}: {} of {} agents answered", report.event, report.ready, report.enrolled));
-        print_answers(&report, told);
+        print_answers(&report, payload_hash);
         return Ok(());
     }
     print_report(&report);
-    print_answers(&report, told);
+    print_answers(&report, payload_hash);
     if let Some(rows) = truth {
         print_truth(&report, &rows);
     }
     Ok(())
 }
 
-/// What the mesh itself knows of an event.
+/// Prints an event's report. Its timings are estimated by the mesh.
 pub(super) fn print_report(report: &EventReport) {
     line(format!(
         "state {}, quorum {}{}",
@@ -332,7 +383,10 @@ pub(super) fn print_report(report: &EventReport) {
         report.enrolled, report.ready, report.conflict, report.transit, report.hedged, report.duplicates
     ));
     if report.unattended > 0 {
-        line(format!("{} of those in transit are gone, frozen or unmeasured: nobody asked them", report.unattended));
+        line(format!(
+            "{} of the agents in transit were not contacted: they are offline, frozen or unmeasured",
+            report.unattended
+        ));
     }
     line(format!(
         "by the mesh's own estimate: {} within ±5 ms, {} within ±10 ms, {} within ±50 ms of T",
@@ -352,31 +406,28 @@ pub(super) fn print_report(report: &EventReport) {
     table(&["class", "enrolled", "ready", "late", "conflict", "transit"], &[1, 2, 3, 4, 5], rows.collect());
 }
 
-/// Who contradicts is no answer: the command has failed, and says in what.
-fn check_conflicts(report: &EventReport, kind: EventKind) -> Result<()> {
+/// Fails if conflicting answers prevented a quorum, and names the first conflict.
+fn check_conflicts(report: &EventReport) -> Result<()> {
     if report.quorum != "RESOLVE_CONFLICTS" {
         return Ok(());
     }
     let first = report.conflicts.first().map(|conflict| format!(": agent {} {}", conflict.agent, conflict.kind));
-    let hint = match kind {
-        EventKind::Ask => format!("; agents know the questions {}", QUESTIONS.join(", ")),
-        EventKind::Cascade | EventKind::Gather | EventKind::Broadcast => String::new(),
-    };
-    bail!("{} of {} agents contradict{}{hint}", report.conflict, report.enrolled, first.unwrap_or_default())
+    bail!("{} of {} agents gave conflicting answers{}", report.conflict, report.enrolled, first.unwrap_or_default())
 }
 
 fn agreement_of(report: &EventReport) -> Option<Agreement> {
     (!report.answers.is_empty()).then(|| Agreement::of(&report.answers, report.enrolled))
 }
 
-/// Answers by how many gave them, and whether they agree; of a broadcast, who acknowledged it.
-pub(super) fn print_answers(report: &EventReport, told: Option<Hash>) {
+/// Prints each answer with its count, then the level of agreement. For a broadcast, prints acknowledgement counts
+/// instead.
+pub(super) fn print_answers(report: &EventReport, payload_hash: Option<Hash>) {
     let Some(agreement) = agreement_of(report) else { return };
-    if let Some(told) = told.map(|hash| hash.to_string()) {
-        let acked = report.answers.iter().find(|(answer, _)| *answer == told).map_or(0, |(_, count)| *count);
+    if let Some(payload_hash) = payload_hash.map(|hash| hash.to_string()) {
+        let acked = report.answers.iter().find(|(answer, _)| *answer == payload_hash).map_or(0, |(_, count)| *count);
         let other = agreement.agreeing.saturating_add(agreement.differing).saturating_sub(acked);
         line(format!(
-            "acknowledged: {acked} of {} were told the same, {other} something else, {} are silent",
+            "acknowledged: {acked} of {} confirmed the message, {other} a different one, {} did not answer",
             report.enrolled, agreement.silent
         ));
         return;
@@ -385,7 +436,7 @@ pub(super) fn print_answers(report: &EventReport, told: Option<Hash>) {
         line(format!("{count:>7}  {answer}"));
     }
     line(format!(
-        "agreement: {} say the same, {} differ ({} of those who answered), {} are silent",
+        "agreement: {} agree, {} differ ({} of those that answered), {} did not answer",
         agreement.agreeing,
         agreement.differing,
         percent(agreement.divergence_ppm),
@@ -393,7 +444,8 @@ pub(super) fn print_answers(report: &EventReport, told: Option<Hash>) {
     ));
 }
 
-/// What the test network's harness saw; agents' delays are replayed there, which is said.
+/// Prints the actual release times, as measured by the local testnet. The output notes that network delays are replayed
+/// from recordings.
 fn print_truth(report: &EventReport, rows: &[ReleaseRow]) {
     let errors_us: Vec<i64> = rows.iter().map(|row| row.error_us).collect();
     let within = |us: u64| errors_us.iter().filter(|error| error.unsigned_abs() <= us).count();
@@ -413,7 +465,7 @@ fn print_truth(report: &EventReport, rows: &[ReleaseRow]) {
 mod tests {
     use clap::Parser;
 
-    use super::{EventKind, EventOptions, Strategy, question_word};
+    use super::{EventKind, EventOptions, QuestionKind, Strategy, parse_question};
 
     #[derive(Parser)]
     struct Typed {
@@ -422,16 +474,16 @@ mod tests {
     }
 
     #[test]
-    fn a_broadcast_that_names_agents_is_held() {
+    fn broadcast_to_named_agents_is_held() {
         let strategy =
             |words: &str| Typed::parse_from(words.split(' ')).options.order(EventKind::Broadcast, Vec::new()).strategy;
         assert_eq!([strategy("broadcast"), strategy("broadcast --agents 7")], [Strategy::AtOnce, Strategy::Hold]);
     }
 
     #[test]
-    fn questions_in_words_become_the_word_agents_know() {
-        assert_eq!(question_word("what is your context hash?"), "context_hash");
-        assert_eq!(question_word("State"), "state");
-        assert_eq!(question_word("why?"), "why?");
+    fn maps_free_form_questions_to_keywords() {
+        assert_eq!(parse_question("what is your context hash?"), Ok(QuestionKind::ContextHash));
+        assert_eq!(parse_question("State"), Ok(QuestionKind::State));
+        assert!(parse_question("why?").is_err());
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::client::wallet::Wallet;
+use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Scope, SpanMs, TimeMs};
@@ -16,54 +16,55 @@ use crate::exit::RefusedError;
 use crate::output::{json, line, or_dash};
 use crate::session::Session;
 
-/// How long to wait for the order to be recorded; it takes effect earlier, when received.
+/// Timeout for the ledger to record a freeze or thaw. Nodes apply the command on receipt, without waiting for the
+/// ledger.
 pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const MINUTE_MS: u64 = 60_000;
-/// How long the other operators have to sign, unless something else is said.
+/// Default time limit for collecting the other operators' signatures.
 pub(super) const VALID_MINUTES: u64 = 60;
 const VALID_MINUTES_MAX: u64 = 720;
 
-/// Pause everything in a scope, at once.
+/// Pause all activity in a scope immediately (emergency stop).
 #[derive(Args)]
 #[command(after_help = "Examples:\n  mesh30k freeze --scope sector:1 --reason \"drill\" --minutes 10\n  \
                         mesh30k freeze --reason \"drill\" --key ana --out freeze.json\n  \
                         mesh30k freeze --sign freeze.json --key ben")]
 pub(crate) struct Freeze {
     #[command(flatten)]
-    order: Order,
-    /// It ends by itself so long after the first signature, 1 to 4320.
+    order: FreezeArgs,
+    /// End the freeze automatically this many minutes after the first signature (1 to 4320).
     #[arg(long, default_value_t = 1_440, value_parser = clap::value_parser!(u64).range(1..=4_320), conflicts_with = "sign")]
     minutes: u64,
 }
 
-/// End a freeze before its time.
+/// End a freeze early.
 #[derive(Args)]
 #[command(after_help = "Examples:\n  mesh30k thaw --scope sector:1 --reason \"drill over\"\n  \
                         mesh30k thaw --reason \"drill over\" --key ana --out thaw.json\n  \
                         mesh30k thaw --sign thaw.json --key ben")]
 pub(crate) struct Thaw {
     #[command(flatten)]
-    order: Order,
+    order: FreezeArgs,
 }
 
 #[derive(Args)]
-struct Order {
-    /// What: global, sector:N, cluster:N-M or agent:N.
+struct FreezeArgs {
+    /// Scope: global, sector:N, cluster:N-M or agent:N.
     #[arg(long, default_value = "global")]
     scope: Scope,
-    /// Why; it is recorded for good.
+    /// Reason, recorded permanently on the ledger.
     #[arg(long, required_unless_present = "sign")]
     reason: Option<String>,
-    /// The operator key that signs.
+    /// Operator key to sign with.
     #[arg(long, default_value = "operator")]
     key: String,
-    /// Where one signature is not enough: the file to pass on to the next operator.
+    /// Write the command to this file for the next operator, if several signatures are required.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// How long the others have to sign that file, 1 to 720.
+    /// Time limit in minutes for the other operators to sign the file (1 to 720).
     #[arg(long, default_value_t = VALID_MINUTES, value_parser = clap::value_parser!(u64).range(1..=VALID_MINUTES_MAX), requires = "out")]
     valid_minutes: u64,
-    /// Sign a file that was passed on to you; the last signature needed submits it.
+    /// Add your signature to a command file; the last required signature submits it.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["scope", "reason", "out"])]
     sign: Option<PathBuf>,
 }
@@ -86,7 +87,7 @@ impl Thaw {
     }
 }
 
-impl Order {
+impl FreezeArgs {
     fn run(
         self,
         session: &Session,
@@ -102,13 +103,15 @@ impl Order {
             let valid_until = wallet.now().plus_ms(self.valid_minutes * MINUTE_MS);
             return order_file::begin(session, &wallet, operation, valid_until, path);
         }
-        // An emergency stop asks no questions first.
+        // Submit immediately, because this is an emergency stop. Look up the signature threshold only if submission
+        // fails.
         submit(session, &wallet, &wallet.sign(wallet.row()?.next_nonce, operation)).map_err(|error| {
             match wallet.client().genesis().map(|genesis| genesis.operators.threshold) {
-                Ok(needed @ 2..) => {
-                    RefusedError(format!("{needed} operators must sign; add --out {command}.json and pass that on"))
-                        .into()
-                }
+                Ok(needed @ 2..) => RefusedError(format!(
+                    "{needed} operators must sign; add --out {command}.json and pass that file \
+                         to the next operator"
+                ))
+                .into(),
                 _ => error,
             }
         })

@@ -1,4 +1,4 @@
-//! `mesh30k gov`: propose and vote.
+//! `mesh30k gov`: governance proposals and votes.
 
 mod kinds;
 mod seats;
@@ -16,76 +16,77 @@ use crate::output::{json, line, or_dash, table};
 use crate::session::{FINAL_TIMEOUT, Session};
 use crate::units::ftns;
 
-/// Propose and vote.
+/// Create governance proposals and vote on them.
 #[derive(Subcommand)]
 pub(crate) enum Gov {
-    /// Propose new values of parameters.
+    /// Propose new parameter values.
     #[command(after_help = "Example: mesh30k gov propose \"more time to arm\" hold_margin_ms=40 --key alice")]
     Propose {
-        /// One line saying what it is for.
+        /// One-line title of the proposal.
         title: String,
-        /// Parameters and their new values, NAME=VALUE; `mesh30k gov parameters` lists them.
+        /// Parameters and their new values; `mesh30k gov parameters` lists the names.
         #[arg(required = true, value_name = "NAME=VALUE")]
         changes: Vec<String>,
-        /// The key that proposes and leaves the deposit.
+        /// Key that submits the proposal and pays the deposit.
         #[arg(long)]
         key: String,
     },
-    /// Propose a new term of 90 days in an office.
+    /// Propose appointing an account to a role for 90 days.
     #[command(after_help = "Example: mesh30k gov appoint reviewer bob --key alice")]
-    Appoint(kinds::OfficeArgs),
-    /// Propose that somebody holds an office no longer.
+    Appoint(kinds::RoleArgs),
+    /// Propose removing an account from a role.
     #[command(after_help = "Example: mesh30k gov dismiss reviewer bob --title \"bob retires\" --key alice")]
-    Dismiss(kinds::OfficeArgs),
-    /// Propose to import carbon credits that a registry outside has retired in favour of this ledger.
+    Dismiss(kinds::RoleArgs),
+    /// Propose importing carbon credits from an external registry; the registry must have retired them for this
+    /// transfer.
     #[command(
         after_help = "Example: mesh30k gov import-credits 2.5t bob --source \"Registry X, serial 1-2500\" --key alice"
     )]
     ImportCredits(kinds::ImportArgs),
-    /// Propose a validator's seat for a node, or a new key for the one it has; takes two thirds of yes.
+    /// Propose adding a validator or replacing its key; requires a two-thirds majority.
     #[command(
         after_help = "Example: mesh30k gov seat 5 6b23c0d5f35d1b11f9b683f0b0a617355deb11277d91ae091d399c655b87940d --key alice"
     )]
     Seat(seats::SeatArgs),
-    /// Propose that a node validates no longer; takes two thirds of yes.
+    /// Propose removing a validator; requires a two-thirds majority.
     #[command(after_help = "Example: mesh30k gov unseat 2 --title \"node 2 retires\" --key alice")]
     Unseat(seats::UnseatArgs),
-    /// Who validates, and what they have bonded.
+    /// List the validators and their bonded stake.
     #[command(after_help = "Example: mesh30k gov validators")]
     Validators,
-    /// Who holds which office, and until when.
-    #[command(after_help = "Example: mesh30k gov offices")]
-    Offices,
-    /// Vote; may be changed until voting ends.
+    /// List role holders and when their terms end.
+    #[command(after_help = "Example: mesh30k gov roles")]
+    Roles,
+    /// Vote on a proposal; you can change your vote until voting ends.
     #[command(after_help = "Example: mesh30k gov vote 1 yes --key alice")]
     Vote {
-        /// Number of the proposal.
+        /// Proposal ID.
         proposal: ProposalId,
-        /// yes, no, abstain or no-with-veto.
+        /// Your vote: yes, no, abstain or no-with-veto.
         choice: Choice,
-        /// The key that votes.
+        /// Key to vote with.
         #[arg(long)]
         key: String,
     },
-    /// One proposal with its tally.
+    /// Show a proposal and its tally.
     #[command(after_help = "Example: mesh30k gov show 1")]
     Show {
-        /// Its number.
+        /// Proposal ID.
         proposal: ProposalId,
     },
-    /// Who voted how on a proposal, the weightiest first.
+    /// List the votes on a proposal, by descending voting power.
     #[command(after_help = "Example: mesh30k gov votes 1 --choice no,no-with-veto")]
     Votes {
-        /// Its number.
+        /// Proposal ID.
         proposal: ProposalId,
-        /// Only these: yes, no, abstain, no-with-veto.
+        /// Show only these choices: yes, no, abstain, no-with-veto.
         #[arg(long, value_delimiter = ',')]
         choice: Vec<Choice>,
     },
-    /// All proposals.
+    /// List all proposals.
     #[command(after_help = "Example: mesh30k gov list")]
     List,
-    /// The parameters in force, with their bounds.
+    /// List the current parameter values and their bounds.
     #[command(after_help = "Example: mesh30k gov parameters")]
     Parameters,
 }
@@ -94,13 +95,13 @@ impl Gov {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::Propose { title, changes, key } => propose(session, title, &changes, &key),
-            Self::Appoint(args) => kinds::office(session, args, true),
-            Self::Dismiss(args) => kinds::office(session, args, false),
+            Self::Appoint(args) => kinds::role(session, args, true),
+            Self::Dismiss(args) => kinds::role(session, args, false),
             Self::ImportCredits(args) => kinds::import_credits(session, args),
             Self::Seat(args) => seats::seat(session, args),
             Self::Unseat(args) => seats::unseat(session, args),
             Self::Validators => seats::validators(session),
-            Self::Offices => kinds::offices(session),
+            Self::Roles => kinds::roles(session),
             Self::Vote { proposal, choice, key } => {
                 let said = format!("voted {choice} on proposal {proposal}");
                 session.done(&key, Operation::Vote(Vote { proposal, choice }), &said)
@@ -118,7 +119,7 @@ fn propose(session: &Session, title: String, changes: &[String], key: &str) -> R
     open(session, title, ProposalKind::Parameter(changes), key)
 }
 
-/// Opens a vote.
+/// Submits a proposal, which opens voting.
 fn open(session: &Session, title: String, kind: ProposalKind, key: &str) -> Result<()> {
     let row = session.wallet(key)?.execute(Operation::Propose(Propose { title, kind }), FINAL_TIMEOUT)?;
     if session.wants_json() {
@@ -132,7 +133,7 @@ fn change(text: &str) -> Result<ParameterChange> {
     let (name, value) =
         text.split_once('=').ok_or_else(|| UsageError(format!("`{text}` is not of the form NAME=VALUE")))?;
     let parameter: Parameter = name.parse().map_err(|error| UsageError(format!("{error}")))?;
-    let value = value.parse().map_err(|_| UsageError(format!("`{value}` is no whole number, in `{text}`")))?;
+    let value = value.parse().map_err(|_| UsageError(format!("`{value}` is not a whole number, in `{text}`")))?;
     Ok(ParameterChange { parameter, value })
 }
 
@@ -195,7 +196,7 @@ fn parameters(session: &Session) -> Result<()> {
         return json(&rows);
     }
     let rows = rows.into_iter().map(|row| {
-        // The number is what a proposal names.
+        // Always show the plain number too, because proposals accept only plain numbers.
         let is_span = row.name.ends_with("_ms");
         let shown = |value: u64| {
             if is_span && value >= 1_000 { format!("{value} ({})", SpanMs(value)) } else { value.to_string() }
@@ -203,6 +204,6 @@ fn parameters(session: &Session) -> Result<()> {
         let bound = |value: u64| if is_span { SpanMs(value).to_string() } else { value.to_string() };
         vec![row.name, shown(row.value), bound(row.min), bound(row.max)]
     });
-    table(&["parameter", "value", "least", "most"], &[1, 2, 3], rows.collect());
+    table(&["parameter", "value", "min", "max"], &[1, 2, 3], rows.collect());
     Ok(())
 }

@@ -1,34 +1,34 @@
-//! `mesh30k heal`.
+//! `mesh30k heal`: runs the node's automatic repairs and prints the result of each step.
 
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
-use mesh30k_api::client::ApiClient;
-use mesh30k_api::heal::{HealAction, HealOrder, HealOutcome, HealReport, HealStep, is_within};
-use mesh30k_core::health::BreakerOrder;
+use mesh30k_api::heal::{HealAction, HealCommand, HealOutcome, HealReport, HealStep, is_within};
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Scope;
+use mesh30k_membership_core::health::BreakerCommand;
 use mesh30k_terminal::wrap;
 
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// Longer than all that a node waits for.
+/// Request timeout. It is longer than the node's timeouts for all repair steps combined.
 const TIMEOUT: Duration = Duration::from_secs(240);
 const COLUMNS: usize = 80;
-/// Where the last column begins.
+/// Character position at which the detail column starts.
 const DETAIL_COLUMN: usize = 34;
 
-/// Mend what can be mended now, and name what needs a person.
+/// Run automatic repairs and list what needs an operator.
 #[derive(Args)]
 #[command(after_help = "Examples:\n  mesh30k heal sector:7 --dry-run\n  mesh30k heal agent:17\n  mesh30k heal global")]
 pub(crate) struct Heal {
-    /// What: global, sector:N, cluster:N-M or agent:N.
+    /// Scope to repair: global, sector:N, cluster:N-M or agent:N.
     target: Scope,
-    /// Only look, and say what would be done; needs no key.
+    /// Show the planned repairs without making them; no key is needed.
     #[arg(long)]
     dry_run: bool,
-    /// The operator key that signs.
+    /// Operator key to sign with.
     #[arg(long, default_value = "operator")]
     key: String,
 }
@@ -49,7 +49,7 @@ impl Heal {
         }
         ensure!(
             self.dry_run || report.count(HealOutcome::Failed) == 0,
-            "{} is not whole; see what failed",
+            "{} was not fully repaired; see the failed steps",
             self.target
         );
         Ok(())
@@ -57,13 +57,17 @@ impl Heal {
 
     fn order(&self, session: &Session, client: &ApiClient) -> Result<HealReport> {
         let wallet = session.wallet(&self.key)?;
-        let nonce = getrandom::u64().map_err(|error| anyhow!("the operating system gave no random bytes: {error}"))?;
-        let mut report: HealReport = client.post("/v1/heal", &wallet.order(HealOrder { scope: self.target, nonce }))?;
-        // The node proposes; nothing is signed beyond what the operator named.
+        let nonce =
+            getrandom::u64().map_err(|error| anyhow!("cannot get random bytes from the operating system: {error}"))?;
+        let mut report: HealReport =
+            client.post("/v1/heal", &wallet.order(HealCommand { scope: self.target, nonce }))?;
+        // The node suggests which circuit breakers to close, but is not trusted. Sign commands only for breakers within
+        // the requested scope.
         for scope in std::mem::take(&mut report.closable).into_iter().filter(|scope| is_within(*scope, self.target)) {
-            let order = BreakerOrder { scope, reason: "heal found that its hosts answer".to_owned(), open_for_ms: 0 };
-            let step = match client.order_breaker(&wallet.order(order)) {
-                Ok(_) => HealStep::new(HealAction::Reset, scope, HealOutcome::Mended, "most hosts answer; closed"),
+            let order =
+                BreakerCommand { scope, reason: "closed by heal: its hosts are responding".to_owned(), open_for_ms: 0 };
+            let step = match client.send_breaker_command(&wallet.order(order)) {
+                Ok(_) => HealStep::new(HealAction::Reset, scope, HealOutcome::Repaired, "most hosts respond; closed"),
                 Err(error) => HealStep::new(HealAction::Reset, scope, HealOutcome::Failed, error.to_string()),
             };
             report.steps.retain(|planned| (planned.action, &planned.subject) != (step.action, &step.subject));
@@ -72,15 +76,15 @@ impl Heal {
         Ok(report)
     }
 
-    /// What is well takes one line of each kind.
+    /// Prints the report, collapsing the healthy steps of each action into one line.
     fn show(&self, report: &HealReport) {
         for steps in report.steps.chunk_by(|one, other| one.action == other.action) {
-            let (well, others): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.outcome == HealOutcome::Well);
+            let (well, others): (Vec<_>, Vec<_>) = steps.iter().partition(|step| step.outcome == HealOutcome::Healthy);
             match well[..] {
                 [] => {}
                 [only] => row(only),
                 [first, ..] => {
-                    let (subjects, detail) = all_well(first.action);
+                    let (subjects, detail) = healthy_summary(first.action);
                     row(&HealStep::new(first.action, format!("{} {subjects}", well.len()), first.outcome, detail));
                 }
             }
@@ -88,20 +92,20 @@ impl Heal {
         }
         line("");
         line(format!("{}: {report}.{}", self.target, if self.dry_run { " Nothing was changed." } else { "" }));
-        if report.unasked > 0 {
-            line(format!("{} hosts or agents were not asked: heal a smaller part at a time.", report.unasked));
+        if report.unchecked > 0 {
+            line(format!("{} hosts or agents were not checked; run heal on a smaller scope.", report.unchecked));
         }
     }
 }
 
-const fn all_well(action: HealAction) -> (&'static str, &'static str) {
+const fn healthy_summary(action: HealAction) -> (&'static str, &'static str) {
     match action {
-        HealAction::Probe => ("nodes", "answer"),
-        HealAction::Checkpoint => ("agents", "verified, with their copies"),
-        HealAction::Restart => ("agents", "are there"),
+        HealAction::Probe => ("nodes", "respond"),
+        HealAction::Checkpoint => ("agents", "verified, including replicas"),
+        HealAction::Restart => ("agents", "are online"),
         HealAction::Replace => ("sectors", "have a coordinator"),
-        HealAction::Move => ("clusters", "have a lead"),
-        HealAction::Sync => ("agents", "have their context"),
+        HealAction::Move => ("clusters", "have a cluster lead"),
+        HealAction::Sync => ("agents", "have the current context"),
         HealAction::Reset => ("breakers", "are closed"),
     }
 }

@@ -1,4 +1,4 @@
-//! `mesh30k key`: the keys of people.
+//! `mesh30k key`: manages users' signing keys.
 
 mod rotate;
 
@@ -11,28 +11,28 @@ use serde::Serialize;
 use crate::output::{json, line, table};
 use crate::session::Session;
 
-/// Make and list the keys of people.
+/// Create, list and rotate encrypted signing keys.
 #[derive(Subcommand)]
 pub(crate) enum Key {
-    /// Make a key, encrypted with a passphrase.
+    /// Create a key, encrypted with a passphrase.
     #[command(after_help = "Example: mesh30k key new alice")]
     New {
-        /// Its name: letters, digits, dashes.
+        /// Key name: letters, digits and dashes.
         name: String,
     },
-    /// List the keys; needs no passphrase.
+    /// List keys; no passphrase is needed.
     #[command(after_help = "Example: mesh30k key list")]
     List,
-    /// Put a new key in the place of one: its account keeps its name and money, the old key signs for it no longer.
+    /// Replace a key; the account keeps its address and balance, and the old key is revoked.
     #[command(after_help = "Example: mesh30k key rotate alice")]
     Rotate {
-        /// Its name.
+        /// Key name.
         name: String,
     },
-    /// Show one key's account and public key.
+    /// Show a key's account and public key.
     #[command(after_help = "Example: mesh30k key show alice")]
     Show {
-        /// Its name.
+        /// Key name.
         name: String,
     },
 }

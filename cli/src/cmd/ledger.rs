@@ -1,4 +1,4 @@
-//! `mesh30k ledger`: balances, payments, receipts.
+//! `mesh30k ledger`: balances, payments, receipts, proofs, and ledger export and import.
 
 mod anchor;
 mod evidence;
@@ -12,127 +12,129 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use mesh30k_api::transactions::{HistoryRow, PaymentRow, TransactionRow};
+use mesh30k_chain::archive::{self, Archived, History};
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{AccountId, TxId, Uftns};
-use mesh30k_node::archive::{self, Archived, History};
 
 use crate::cmd::prove::{ProveArgs, verify};
 use crate::cmd::recover::NodeArgs;
 use crate::output::{json, line, or_dash, table};
 use crate::session::{FINAL_TIMEOUT, Names, Session};
 
-/// Balances, payments, receipts.
+/// Check balances, send payments and verify receipts.
 #[derive(Subcommand)]
 pub(crate) enum Ledger {
-    /// What an account holds.
+    /// Show an account's balance.
     #[command(after_help = "Example: mesh30k ledger balance alice")]
     Balance {
-        /// An account (ftns1...) or the name of a key.
+        /// An account (ftns1...) or a key name.
         account: String,
     },
-    /// Pay somebody, at once or later; waits until it is final.
+    /// Send or schedule a payment, and wait until the transaction is final.
     #[command(
         after_help = "Examples:\n  mesh30k ledger send 12.5 bob --from alice --memo lunch\n  mesh30k ledger send 12.5 \
                             bob --from alice --at 2026-12-01T08:00Z\n  mesh30k ledger send 100 bob --from alice --at +1h \
                             --every 4w --times 12 --memo rent"
     )]
     Send {
-        /// How much, in FTNS.
+        /// Amount in FTNS.
         amount: Uftns,
-        /// An account (ftns1...) or the name of a key.
+        /// Recipient: an account (ftns1...) or a key name.
         to: String,
-        /// The key that pays and signs.
+        /// Key that signs and pays.
         #[arg(long)]
         from: String,
-        /// A note of at most 128 bytes.
+        /// Memo of at most 128 bytes.
         #[arg(long, default_value = "")]
         memo: String,
         #[command(flatten)]
         timing: schedule::Timing,
     },
-    /// Pay up to 1,000 at once from a file, all or none.
+    /// Send up to 1,000 payments from a file in one atomic transaction.
     #[command(
         after_help = "Examples:\n  mesh30k ledger pay wages.csv --from alice --dry-run\n  mesh30k ledger pay wages.csv --from alice"
     )]
     Pay(pay::PayArgs),
-    /// Payments to come.
+    /// List or cancel scheduled payments.
     #[command(subcommand)]
     Schedule(schedule::Schedule),
-    /// Put the hash of a file on the ledger, and check later that the file is what it was.
+    /// Timestamp a file by recording its hash on the ledger, or check such a timestamp.
     #[command(
-        after_help = "Examples:\n  mesh30k ledger anchor report.pdf --key alice\n  mesh30k ledger anchor --check report.pdf\n  \
-                      mesh30k ledger anchor --check report.pdf --genesis genesis.json"
+        after_help = "Examples:\n  mesh30k ledger timestamp report.pdf --key alice\n  mesh30k ledger timestamp --check report.pdf\n  \
+                      mesh30k ledger timestamp --check report.pdf --genesis genesis.json"
     )]
-    Anchor(anchor::AnchorArgs),
-    /// The last transactions of an account.
+    Timestamp(anchor::TimestampArgs),
+    /// List an account's recent transactions.
     #[command(after_help = "Example: mesh30k ledger history alice --limit 5")]
     History {
-        /// An account (ftns1...) or the name of a key.
+        /// An account (ftns1...) or a key name.
         account: String,
-        /// Rows at most.
+        /// Maximum number of rows.
         #[arg(long, default_value_t = 20)]
         limit: usize,
     },
-    /// How far a transaction has come.
+    /// Show a transaction's status.
     #[command(after_help = "Example: mesh30k ledger show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
-        /// Its id.
+        /// Transaction ID.
         id: TxId,
     },
-    /// Fetch the receipt of a final transaction, to keep and to show to others.
+    /// Print the receipt of a final transaction, which can be verified offline.
     #[command(after_help = "Example: mesh30k ledger receipt \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e > receipt.json")]
     Receipt {
-        /// Its id.
+        /// Transaction ID.
         id: TxId,
     },
-    /// Fetch the proof of what an account holds after the last final block, or that it does not exist, to keep and to show to others.
+    /// Fetch a proof of an account's balance, or of its non-existence, at the latest final block.
     #[command(after_help = "Example: mesh30k ledger prove alice --out proof.json")]
     Prove(ProveArgs),
-    /// Check a receipt or a proof of state offline: asks nobody, trusts only the genesis.
+    /// Verify a receipt or state proof offline, trusting only the genesis file.
     #[command(after_help = "Example: mesh30k ledger verify proof.json --genesis genesis.json")]
     Verify {
-        /// What `ledger receipt` printed or `ledger prove` wrote.
+        /// Output of `ledger receipt` or `ledger prove`.
         file: PathBuf,
-        /// The genesis of its chain.
+        /// Genesis file of the chain.
         #[arg(long)]
         genesis: PathBuf,
     },
-    /// What a node holds against validators that broke the rules, and what the ledger made of it.
+    /// List this node's evidence of validator misbehaviour and its status on the ledger.
     #[command(after_help = "Examples:\n  mesh30k ledger evidence\n  mesh30k ledger evidence --hex")]
     Evidence {
-        /// The bytes of each piece as well, so that others can check it.
+        /// Also print the evidence in hexadecimal, so that others can verify it.
         #[arg(long)]
         hex: bool,
     },
-    /// Write a stopped node's ledger to a file: every block it keeps and the whole state, with the proof that they are final.
+    /// Export a stopped node's blocks and state to a file, with proof of finality.
     #[command(
         after_help = "Examples:\n  mesh30k ledger export ledger.jsonl --config node.toml\n  mesh30k ledger export state.jsonl \
                       --state-only --config node.toml"
     )]
     Export {
-        /// The file to write; one that is there is not overwritten.
+        /// Output file, which must not exist yet.
         file: PathBuf,
-        /// Leave the blocks out: whoever begins with the file has no receipts of before.
+        /// Omit the blocks. A node initialised from such a file cannot serve receipts for earlier transactions.
         #[arg(long)]
         state_only: bool,
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Let a node that has only its genesis begin with an exported ledger instead of fetching every block.
+    /// Initialise a new node from an exported ledger instead of syncing every block.
     #[command(after_help = "Example: mesh30k ledger import ledger.jsonl --config node.toml")]
     Import {
-        /// What `export` wrote, by whomever: it proves, from this node's genesis on, that it was certified.
+        /// File written by `ledger export`. You need not trust its source, because the file is verified against this
+        /// node's genesis.
         file: PathBuf,
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Carry every block of a stopped node out again, compare it with what was certified, and write all movements of money as a
-    /// double-entry journal that hledger reads.
+    /// Export all transfers of a stopped node as a double-entry journal for hledger.
+    ///
+    /// Every block is re-executed and compared with its certified result.
     #[command(after_help = "Example: mesh30k ledger journal ledger.journal --config node.toml")]
     Journal {
-        /// The file to write; one that is there is not overwritten.
+        /// Output file, which must not exist yet.
         file: PathBuf,
         #[command(flatten)]
         node: NodeArgs,
@@ -144,7 +146,7 @@ impl Ledger {
         match self {
             Self::Balance { account } => balance(session, &account),
             Self::Send { amount, to, from, memo, timing } => {
-                let order = schedule::Order { from: &from, to: session.account(&to)?, amount, memo };
+                let order = schedule::PaymentSpec { from: &from, to: session.account(&to)?, amount, memo };
                 match timing.at() {
                     Some(at) => schedule::set(session, order, at, &timing),
                     None => send(session, order),
@@ -152,7 +154,7 @@ impl Ledger {
             }
             Self::Pay(args) => pay::pay(session, &args),
             Self::Schedule(command) => command.run(session),
-            Self::Anchor(args) => anchor::anchor(session, &args),
+            Self::Timestamp(args) => anchor::anchor(session, &args),
             Self::History { account, limit } => history(session, &account, limit),
             Self::Show { id } => show(session, id),
             Self::Receipt { id } => json(&session.client()?.receipt(&id)?),
@@ -160,19 +162,17 @@ impl Ledger {
             Self::Verify { file, genesis } => verify(session, &file, &genesis),
             Self::Evidence { hex } => evidence::show(session, hex),
             Self::Export { file, state_only, node } => {
-                let history = if state_only { History::Left } else { History::Kept };
+                let history = if state_only { History::StateOnly } else { History::Kept };
                 write_new(&file, |out| Ok(archive::export(&node.read()?, history, out).map(held)?))
             }
             Self::Journal { file, node } => write_new(&file, |out| {
                 let height = archive::journal(&node.read()?, out)?;
-                Ok(format!("movements up to block {height}"))
+                Ok(format!("transfers up to block {height}"))
             }),
             Self::Import { file, node } => {
-                let lines = File::open(&file).with_context(|| format!("{} can't be read", file.display()))?;
+                let lines = File::open(&file).with_context(|| format!("cannot read {}", file.display()))?;
                 let height = archive::import(&node.read()?, BufReader::new(lines))?;
-                line(format!(
-                    "this node's ledger is that after block {height}; start the node, and it goes on from there"
-                ));
+                line(format!("imported the ledger up to block {height}; start the node to continue from there"));
                 Ok(())
             }
         }
@@ -188,9 +188,9 @@ fn held(archived: Archived) -> String {
     }
 }
 
-/// Fills a file that was not there, and says with what; a half-written one is taken away again.
+/// Creates a new file and writes it with `fill`. Prints the summary returned by `fill`, or removes the file on failure.
 fn write_new(path: &Path, fill: impl FnOnce(BufWriter<&File>) -> Result<String>) -> Result<()> {
-    let file = File::create_new(path).with_context(|| format!("{} can't be made", path.display()))?;
+    let file = File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
     let synced = fill(BufWriter::new(&file)).and_then(|what| Ok(file.sync_all().map(|()| what)?));
     match synced {
         Ok(what) => {
@@ -199,7 +199,7 @@ fn write_new(path: &Path, fill: impl FnOnce(BufWriter<&File>) -> Result<String>)
         }
         Err(error) => {
             fs::remove_file(path)
-                .with_context(|| format!("{} is half-written and can't be removed", path.display()))?;
+                .with_context(|| format!("cannot remove the partially written file {}", path.display()))?;
             Err(error)
         }
     }
@@ -218,8 +218,8 @@ fn balance(session: &Session, account: &str) -> Result<()> {
     Ok(())
 }
 
-fn send(session: &Session, order: schedule::Order<'_>) -> Result<()> {
-    let schedule::Order { from, to, amount, memo } = order;
+fn send(session: &Session, order: schedule::PaymentSpec<'_>) -> Result<()> {
+    let schedule::PaymentSpec { from, to, amount, memo } = order;
     let row = session.wallet(from)?.execute(Operation::Transfer(Transfer { to, amount, memo }), FINAL_TIMEOUT)?;
     if session.wants_json() {
         return json(&row);
@@ -236,7 +236,7 @@ fn history(session: &Session, account: &str, limit: usize) -> Result<()> {
     }
     let names = session.names();
     let cells = rows.into_iter().map(|row| {
-        let what = told(&row, &account, &names);
+        let what = describe_transaction(&row, &account, &names);
         let HistoryRow { transaction: TransactionRow { id, height, fee_uftns, .. }, payment, .. } = row;
         vec![
             or_dash(height),
@@ -250,8 +250,8 @@ fn history(session: &Session, account: &str, limit: usize) -> Result<()> {
     Ok(())
 }
 
-/// What a transaction was to an account.
-fn told(row: &HistoryRow, account: &AccountId, names: &Names) -> String {
+/// Describes a transaction from the point of view of `account`.
+fn describe_transaction(row: &HistoryRow, account: &AccountId, names: &Names) -> String {
     match &row.payment {
         Some(PaymentRow { to, amount_uftns, .. }) if row.transaction.succeeded == Some(true) => {
             if row.account == *account {

@@ -4,13 +4,12 @@ mod auction;
 mod claim;
 mod offer;
 
-use crate::units::utc;
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use mesh30k_api::client::ApiClient;
-use mesh30k_api::client::tasks::advised_reserve;
 use mesh30k_api::listings::ListingRow;
 use mesh30k_api::orders::OrderAnswer;
+use mesh30k_client::ApiClient;
+use mesh30k_client::tasks::advised_reserve;
 use mesh30k_ledger::features::content::{ContentParent, ContentShare};
 use mesh30k_ledger::features::market::{ListingRecord, Safety};
 use mesh30k_ledger::operation::{
@@ -23,189 +22,191 @@ use serde::de::DeserializeOwned;
 use crate::exit::UsageError;
 use crate::output::{json, line, or_dash, table};
 use crate::session::Session;
+use crate::units::utc;
 
-/// The longest a listing or an order may be told to stand: a year, as the ledger has it.
+/// Maximum lifetime of a listing or an order, in hours. Matches the ledger's limit of one year.
 const HOURS_MAX: u64 = 365 * 24;
 /// Pages of a list that are fetched, at most.
 const PAGES_MAX: usize = 20;
 
-/// Content and work at a fixed price, auctions, claims.
+/// Buy and sell content and work, at a fixed price or by auction.
 #[derive(Subcommand)]
 pub(crate) enum Market {
-    /// What takes orders.
+    /// List the listings that accept orders.
     #[command(after_help = "Examples:\n  mesh30k market list\n  mesh30k market list --all")]
     List {
-        /// Also what is closed or unsafe.
+        /// Include closed and unsafe listings.
         #[arg(long)]
         all: bool,
     },
-    /// One listing.
+    /// Show a listing.
     #[command(after_help = "Example: mesh30k market show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
-        /// Its name.
+        /// Listing id.
         listing: Hash,
     },
-    /// Register content as yours, once: then it can be sold, and earns by the tasks it runs.
+    /// Register content as yours, so that it can be sold and earn royalties from tasks.
     #[command(after_help = "Example: mesh30k market publish \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --royalty-ppm 50000 --key \
                             alice")]
     Publish(PublishArgs),
-    /// What is known of content: owners, provenance, uses, ratings, what waits to be collected.
+    /// Show content's owners, provenance, uses, ratings and uncollected royalties.
     #[command(after_help = "Example: mesh30k market content \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Content {
-        /// Its hash.
+        /// Content hash.
         content: Hash,
     },
     /// Pay for one use of content at its registered price.
     #[command(after_help = "Example: mesh30k market buy \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --max-price 2 --key bob")]
     Buy {
-        /// Its hash.
+        /// Content hash.
         content: Hash,
-        /// The most it may cost, in FTNS.
+        /// Maximum price to pay, in FTNS.
         #[arg(long)]
         max_price: Uftns,
         /// The key that pays.
         #[arg(long)]
         key: String,
     },
-    /// Pay out what content earned in tasks, to its owners and up its provenance.
+    /// Distribute content's royalties to its owners and to the content it derives from.
     #[command(after_help = "Example: mesh30k market collect \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key alice")]
     Collect {
-        /// Its hash.
+        /// Content hash.
         content: Hash,
         /// The key that pays the fee.
         #[arg(long)]
         key: String,
     },
-    /// List something: registered content of yours, or the work of your node.
+    /// Create a listing for your registered content or your node's work.
     #[command(after_help = "Examples:\n  mesh30k market offer data \"rain of Kenya, hourly\" --price 2 --content \
                       5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key alice\n  mesh30k market offer \
                       compute \"a quiet machine\" --price 0.01 --capability compute --key keys/account.key")]
     Offer(offer::OfferArgs),
-    /// Change a listing of yours; what is not named stays, and orders keep their terms.
+    /// Update the given fields of your listing; existing orders keep their terms.
     #[command(after_help = "Example: mesh30k market change \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --price 1.5 --key alice")]
     Change(offer::ChangeArgs),
-    /// End a listing of yours; orders go on.
+    /// Withdraw your listing; existing orders continue.
     #[command(after_help = "Example: mesh30k market withdraw \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key alice")]
     Withdraw {
-        /// Its name.
+        /// Listing id.
         listing: Hash,
         /// The seller's key.
         #[arg(long)]
         key: String,
     },
-    /// Say, as a reviewer, whether a listing is safe.
+    /// Mark a listing as safe or unsafe (reviewers only).
     #[command(after_help = "Example: mesh30k market review \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e unsafe --key alice")]
     Review {
-        /// Its name.
+        /// Listing id.
         listing: Hash,
-        /// reviewed, unsafe or unreviewed.
+        /// Safety rating: reviewed, unsafe or unreviewed.
         safety: Safety,
         /// The reviewer's key.
         #[arg(long)]
         key: String,
     },
-    /// Order what is listed; locks its price.
+    /// Place an order for a listing and lock its price in escrow.
     #[command(after_help = "Example: mesh30k market order \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --max-price 2 --key bob")]
     Order(OrderArgs),
-    /// One order and its money.
+    /// Show an order and its payment status.
     #[command(after_help = "Example: mesh30k market status \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Status {
-        /// Its name.
+        /// Order id.
         order: EscrowId,
     },
-    /// Pay content that you ordered and received.
+    /// Accept delivery of ordered content and release the payment.
     #[command(after_help = "Example: mesh30k market accept \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key bob")]
     Accept {
-        /// Its name.
+        /// Order id.
         order: EscrowId,
         /// The buyer's key.
         #[arg(long)]
         key: String,
     },
-    /// Ask for payment without the requester, dispute that, rule on it.
+    /// Claim payment from an escrow, dispute a claim, or rule on a dispute.
     #[command(subcommand)]
     Claim(claim::Claim),
-    /// Work for the lowest of sealed bids.
+    /// Run or bid in sealed-bid auctions for tasks.
     #[command(subcommand)]
     Auction(auction::Auction),
-    /// Rate an order you paid, once.
+    /// Rate an order that you paid for; each order can be rated once.
     #[command(after_help = "Example: mesh30k market rate \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e 5 --key bob")]
     Rate {
-        /// Its name.
+        /// Order id.
         order: EscrowId,
-        /// 1 to 5.
+        /// Rating, from 1 to 5 stars.
         stars: u8,
         /// The buyer's key.
         #[arg(long)]
         key: String,
     },
-    /// Rate content you paid a use of, once.
+    /// Rate content that you paid to use; you can rate it once.
     #[command(after_help = "Example: mesh30k market rate-content \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e 4 --key bob")]
     RateContent {
-        /// Its hash.
+        /// Content hash.
         content: Hash,
-        /// 1 to 5.
+        /// Rating, from 1 to 5 stars.
         #[arg(value_parser = clap::value_parser!(u8).range(1..=5))]
         stars: u8,
-        /// The key that paid.
+        /// The key that paid for the content.
         #[arg(long)]
         key: String,
     },
 }
 
-/// Content that is registered.
+/// Arguments of `market publish`.
 #[derive(Args)]
 pub(crate) struct PublishArgs {
-    /// Its hash.
+    /// Content hash.
     content: Hash,
-    /// Price of one use in FTNS; not for sale without.
+    /// Price per use, in FTNS; 0 means not for sale.
     #[arg(long, default_value = "0")]
     price: Uftns,
-    /// Of the base of each part of a task that runs it, parts per million, at most 200000.
+    /// Royalty on the base price of each task part that runs the content, in parts per million (at most 200000).
     #[arg(long, default_value_t = 0)]
     royalty_ppm: u32,
-    /// What it was made from and that one's share of what it earns, HASH=PPM; several times for several.
+    /// Content that this derives from, and its share of the earnings in parts per million; can be repeated.
     #[arg(long, value_name = "HASH=PPM")]
     parent: Vec<String>,
-    /// The only owner's key.
+    /// The key of the content's sole owner.
     #[arg(long)]
     key: String,
 }
 
-/// What is ordered.
+/// Arguments of `market order`.
 #[derive(Args)]
 pub(crate) struct OrderArgs {
-    /// Name of the listing.
+    /// Listing id.
     listing: Hash,
-    /// The most that one use or one part may cost, in FTNS.
+    /// Maximum price per use or per task part, in FTNS.
     #[arg(long)]
     max_price: Uftns,
-    /// Of work: the task's name, which receipts repeat.
+    /// Task id, which the receipts must match (work orders only).
     #[arg(long, requires = "module")]
     task: Option<Hash>,
-    /// Of work: hash of the module that runs.
+    /// Hash of the module to run (work orders only).
     #[arg(long, requires = "task")]
     module: Option<Hash>,
-    /// Of work: pieces that are done and paid one by one.
+    /// Number of task parts, each run and paid separately (work orders only).
     #[arg(long, default_value_t = 1, requires = "task")]
     parts: u32,
-    /// Of work: held for carbon, premium and royalty of each part, in FTNS; what the node advises, when not given.
+    /// Reserve per part for the carbon charge, premium and royalty, in FTNS (work orders only); defaults to the node's
+    /// estimate.
     #[arg(long, requires = "task")]
     reserve: Option<Uftns>,
-    /// What is not paid by then comes back. A seller who claims the price needs a day and an hour of it.
+    /// Hours until unpaid funds are refunded. A seller needs at least 25 hours left to claim payment.
     #[arg(long, default_value_t = 72, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
     hours: u64,
     /// The key that pays.
@@ -251,7 +252,7 @@ impl Market {
     }
 }
 
-/// So many hours from the last final block.
+/// Returns the time `hours` after the last final block.
 fn hours_ahead(session: &Session, hours: u64) -> Result<TimeMs> {
     let status = session.client()?.status()?;
     Ok(status.final_time.plus_ms(hours.saturating_mul(3_600_000)))
@@ -275,7 +276,7 @@ fn all_pages<T: DeserializeOwned>(client: &ApiClient, path: &str, name: impl Fn(
 fn list(session: &Session, all: bool) -> Result<()> {
     let client = session.client()?;
     let now = client.status()?.final_time;
-    let (mut rows, is_cut) = all_pages(&client, "/v1/listings", |row: &ListingRow| row.listing)?;
+    let (mut rows, is_truncated) = all_pages(&client, "/v1/listings", |row: &ListingRow| row.listing)?;
     rows.retain(|row| all || row.record.is_open(now));
     if session.wants_json() {
         return json(&rows);
@@ -291,7 +292,7 @@ fn list(session: &Session, all: bool) -> Result<()> {
         ]
     });
     table(&["listing", "kind", "price", "safety", "stars", "title"], &[2, 4], cells.collect());
-    if is_cut {
+    if is_truncated {
         line("There are more listings than are shown here.");
     }
     Ok(())

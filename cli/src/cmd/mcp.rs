@@ -1,4 +1,4 @@
-//! `mesh30k mcp`: the mesh as tools of an assistant.
+//! `mesh30k mcp`: a Model Context Protocol (MCP) server on stdio that exposes the mesh to AI assistants.
 
 use std::io::IsTerminal as _;
 
@@ -13,7 +13,8 @@ pub(super) const TOKEN_VARIABLE: &str = "MESH30K_TOKEN";
 #[derive(Args)]
 #[command(after_help = "Example: MESH30K_TOKEN=$(cat assistant.token) mesh30k mcp")]
 pub(crate) struct Mcp {
-    /// What `token new` printed; without one no agent works. Prefer the variable: other users can read arguments.
+    /// Spending token from `token new`, required to run tasks. Prefer the environment variable, because other users can
+    /// see command-line arguments.
     #[arg(long, env = TOKEN_VARIABLE, hide_env_values = true)]
     token: Option<String>,
 }
@@ -25,8 +26,8 @@ impl Mcp {
             node = node.with_token(token.trim());
         }
         if std::io::stdin().is_terminal() {
-            note("An assistant starts this command and speaks MCP with it; Ctrl-D ends it.");
+            note("This is an MCP server on stdio, meant to be started by an AI assistant. Press Ctrl-D to exit.");
         }
-        mesh30k_gateway::serve_stdio(node).context("speaking MCP on standard input and output")
+        mesh30k_gateway::serve_stdio(node).context("serving MCP on stdio")
     }
 }

@@ -1,99 +1,99 @@
-//! `mesh30k mesh`: look at the mesh.
+//! `mesh30k mesh`: inspects the topology, nodes and agents.
 
 mod nodes;
 mod slow;
 
-use mesh30k_api::client::operations::{self, FindOrder};
+use anyhow::Result;
+use clap::{Args, Subcommand, ValueEnum};
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::mesh::{AgentRow, HistoryAnswer, MeshTree, StatisticsRow};
-use mesh30k_core::registry::Extreme;
+use mesh30k_client::operations::{self, FindRequest};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId, TimeMs, Uftns};
+use mesh30k_membership_core::registry::Extreme;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::millis;
 
 use crate::output::{from_now, json, line, or_dash, table};
 use crate::session::Session;
-use anyhow::Result;
-use clap::{Args, Subcommand, ValueEnum};
 
-/// Look at the mesh.
+/// Inspect the mesh's topology, nodes and agents.
 #[derive(Subcommand)]
 pub(crate) enum Mesh {
-    /// Sectors, their coordinators, clusters and leads.
+    /// Show the topology: sectors, coordinators, clusters and cluster leads.
     #[command(after_help = "Example: mesh30k mesh tree")]
     Tree {
-        /// Only this sector.
+        /// Show only this sector.
         #[arg(long)]
         sector: Option<SectorId>,
     },
-    /// Nodes: whether they answer, how they are reached, what they run.
+    /// List nodes with their reachability and version.
     #[command(after_help = "Example: mesh30k mesh nodes")]
     Nodes,
-    /// The slowest agents, what holds them up, and who is routed around.
+    /// List the slowest agents, their bottlenecks, and whether tasks avoid them.
     #[command(after_help = "Example: mesh30k mesh slow --sector 0 --limit 20")]
     Slow(slow::Slow),
-    /// Agents with their impedance.
+    /// List agents with their state and impedance (network and processing delay).
     #[command(after_help = "Example: mesh30k mesh agents --sector 0 --class E --limit 10")]
     Agents {
-        /// Only this sector.
+        /// Show only this sector.
         #[arg(long)]
         sector: Option<SectorId>,
-        /// Only this cluster, such as 3-2.
+        /// Show only this cluster, such as 3-2.
         #[arg(long)]
         cluster: Option<ClusterId>,
-        /// Only those of this node.
+        /// Show only agents on this node.
         #[arg(long)]
         node: Option<NodeId>,
-        /// Only this one.
+        /// Show only this agent.
         #[arg(long)]
         agent: Option<AgentId>,
-        /// Only this class, A to F.
+        /// Show only this class, A to F.
         #[arg(long)]
         class: Option<AgentClass>,
-        /// Only this state: active, degraded, offline, quarantined or frozen.
+        /// Show only this state: active, degraded, offline, quarantined or frozen.
         #[arg(long)]
         state: Option<String>,
-        /// Rows at most.
+        /// Maximum number of rows.
         #[arg(long, default_value_t = 50)]
         limit: usize,
     },
-    /// The best agents for something, by the registry.
+    /// Search the registry for the best matching agents.
     #[command(after_help = "Examples: mesh30k mesh find --capability compute -n 50 --max-score 500\n          \
-                            mesh30k mesh find --class D --order reliability --state any")]
+                            mesh30k mesh find --class D --sort reliability --state any")]
     Find {
         #[command(flatten)]
-        wanted: Wanted,
-        /// Agents at most.
+        wanted: AgentFilter,
+        /// Maximum number of agents.
         #[arg(short, default_value_t = 10)]
         n: usize,
-        /// Only this state: active, degraded, offline, quarantined, frozen, or any.
+        /// Match only this state: active, degraded, offline, quarantined, frozen, or any.
         #[arg(long, default_value = "active")]
         state: String,
     },
-    /// Counts, scores and delays of the mesh, each sector or each cluster.
+    /// Show agent counts, scores and delays for the mesh, or by sector or cluster.
     #[command(after_help = "Example: mesh30k mesh statistics --by sector")]
     Statistics {
-        /// mesh, sector or cluster.
+        /// Level at which to group the statistics.
         #[arg(long, value_enum, default_value_t = By::Mesh)]
         by: By,
     },
-    /// How an agent's or a sector's impedance was over the last hour, day or week.
+    /// Show an agent's or a sector's impedance over the last hour, day or week.
     #[command(after_help = "Examples: mesh30k mesh history --agent 17\n          \
                             mesh30k mesh history --sector 0 --over week")]
     History {
-        /// Which agent; ask a voter of its sector.
+        /// Agent ID. You must query a node that is a Raft voter in the agent's sector.
         #[arg(long, required_unless_present = "sector")]
         agent: Option<AgentId>,
-        /// Which sector: its median, and its 95th percentile as the worst.
+        /// Sector ID. Shows the median impedance of the sector's agents; the `worst` column shows the 95th percentile.
         #[arg(long, conflicts_with = "agent")]
         sector: Option<SectorId>,
-        /// By minutes, half hours or three hours.
+        /// Time range; the resolution is one minute for an hour, 30 minutes for a day, and three hours for a week.
         #[arg(long, value_enum, default_value_t = Span::Hour)]
         over: Span,
     },
 }
 
-/// How far back a history goes.
+/// The time range of a history.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Span {
     Hour,
@@ -101,7 +101,7 @@ pub(crate) enum Span {
     Week,
 }
 
-/// What statistics are of.
+/// The level at which statistics are grouped.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum By {
     Mesh,
@@ -109,44 +109,44 @@ pub(crate) enum By {
     Cluster,
 }
 
-/// What an agent must be like.
+/// Filters and sort order for an agent search.
 #[derive(Args)]
-pub(crate) struct Wanted {
-    /// Only agents with this capability; several are all needed.
+pub(crate) struct AgentFilter {
+    /// Match only agents with this capability; repeat to require several.
     #[arg(long, value_name = "NAME")]
     capability: Vec<String>,
-    /// Only this class, A to F.
+    /// Match only this class, A to F.
     #[arg(long)]
     class: Option<AgentClass>,
-    /// Only up to this score, 0 (instant) to 1000.
+    /// Maximum impedance (delay) score, from 0 (fastest) to 1000.
     #[arg(long)]
     max_score: Option<u16>,
-    /// Only hosts in this region, such as KE.
+    /// Match only hosts in this country, such as KE.
     #[arg(long)]
     region: Option<Region>,
-    /// Only this sector.
+    /// Match only this sector.
     #[arg(long)]
     sector: Option<SectorId>,
-    /// Only agents fed by something other than the grid.
+    /// Match only agents whose declared energy source is not grid power.
     #[arg(long)]
     green: bool,
-    /// What makes the best: score, impedance, price, reliability or drift.
+    /// Sort key: score, impedance, price, reliability or drift.
     #[arg(long, default_value = "score")]
-    order: String,
+    sort: String,
 }
 
-impl Wanted {
-    /// As the node is asked.
-    pub(crate) fn order(&self) -> FindOrder {
-        FindOrder {
+impl AgentFilter {
+    /// Builds the search request.
+    pub(crate) fn order(&self) -> FindRequest {
+        FindRequest {
             capabilities: self.capability.clone(),
             max_score: self.max_score,
             class: self.class,
             region: self.region,
             sector: self.sector,
             green: self.green,
-            order: Some(self.order.clone()),
-            ..FindOrder::default()
+            sort: Some(self.sort.clone()),
+            ..FindRequest::default()
         }
     }
 }
@@ -158,7 +158,7 @@ impl Mesh {
             Self::Nodes => nodes::run(session),
             Self::Slow(slow) => slow.run(session),
             Self::Find { wanted, n, state } => {
-                find(session, &FindOrder { n: Some(n), state: Some(state), ..wanted.order() })
+                find(session, &FindRequest { n: Some(n), state: Some(state), ..wanted.order() })
             }
             Self::Statistics { by } => statistics(session, by),
             Self::History { agent, sector, over } => history(session, agent, sector, over),
@@ -185,7 +185,7 @@ impl Mesh {
     }
 }
 
-fn find(session: &Session, order: &FindOrder) -> Result<()> {
+fn find(session: &Session, order: &FindRequest) -> Result<()> {
     let rows = operations::find(&session.client()?, order)?;
     if session.wants_json() {
         return json(&rows);
@@ -207,7 +207,7 @@ fn find(session: &Session, order: &FindOrder) -> Result<()> {
             },
         ]
     });
-    let headings = ["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "can"];
+    let headings = ["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "capabilities"];
     table(&headings, &[0, 3, 4, 5, 6, 7], rows.collect());
     Ok(())
 }
@@ -236,12 +236,12 @@ fn statistics(session: &Session, by: By) -> Result<()> {
             delay(row.z_p95_us),
             who(row.fastest),
             who(row.slowest),
-            who(row.healthiest),
-            who(row.sickest),
+            who(row.most_reliable),
+            who(row.least_reliable),
         ]
     });
     let headings = [
-        "of",
+        "scope",
         "agents",
         "active",
         "degraded",
@@ -252,8 +252,8 @@ fn statistics(session: &Session, by: By) -> Result<()> {
         "Z p95",
         "fastest",
         "slowest",
-        "healthiest",
-        "sickest",
+        "most reliable",
+        "least reliable",
     ];
     table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12], rows.collect());
     Ok(())
@@ -275,7 +275,7 @@ fn history(session: &Session, agent: Option<AgentId>, sector: Option<SectorId>, 
         return json(&history);
     }
     line(format!(
-        "impedance: now {}, last hour {}, last day {}, last week {}; now against the day {}",
+        "impedance: now {}, last hour {}, last day {}, last week {}; change from the last day {}",
         delay(history.now_us),
         delay(history.hour_us),
         delay(history.day_us),
@@ -295,7 +295,7 @@ fn delay(us: Option<u64>) -> String {
     or_dash(us.map(millis))
 }
 
-/// What stands still, until when and why.
+/// Formats a freeze with its scope, end time and reason.
 fn frozen_line(row: &FreezeRow) -> String {
     let FreezeRow { scope, reason, until, recorded } = row;
     let ends = from_now(TimeMs(wall_ms()), *until);
@@ -303,7 +303,7 @@ fn frozen_line(row: &FreezeRow) -> String {
     format!("FROZEN: {scope} until {until}, {ends}: {reason}{noted}")
 }
 
-/// What a part of the tree is marked with while it stands still.
+/// Returns a "FROZEN" label if `scope` is frozen, and otherwise an empty string.
 fn mark(tree: &MeshTree, scope: Scope) -> String {
     let frozen = tree.freezes.iter().find(|freeze| freeze.scope == scope);
     frozen.map(|freeze| format!(", FROZEN until {}", freeze.until)).unwrap_or_default()
@@ -376,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_frozen_is_marked_with_a_time_that_people_read() {
+    fn freezes_show_readable_end_time() {
         let (scope, until) = (Scope::Sector(SectorId(1)), TimeMs(1_797_726_330_794));
         let freeze = FreezeRow { scope, reason: "drill".into(), until, recorded: false };
         let said = frozen_line(&freeze);

@@ -1,4 +1,13 @@
-//! One noun a file.
+//! The subcommands, with one module per top-level command.
+//!
+//! Each module defines a clap type with a `run` method. Doc comments on these types are the `--help` text, and
+//! `after_help` holds examples, which a test parses. `run` takes a `Session`, which locates the node and unlocks keys,
+//! calls the node's HTTP API, and prints the result.
+//!
+//! Conventions:
+//! - Results go to stdout, as text or, with `--json`, as JSON. Progress and hints go to stderr.
+//! - Output goes through the `output` module, which escapes control characters in untrusted text.
+//! - Commands return errors instead of exiting. The `exit` module maps each error to an exit code.
 
 pub(crate) mod agent;
 pub(crate) mod breaker;
@@ -13,9 +22,9 @@ pub(crate) mod freeze;
 pub(crate) mod gov;
 pub(crate) mod heal;
 pub(crate) mod join;
-pub(crate) mod journal;
 pub(crate) mod key;
 pub(crate) mod ledger;
+pub(crate) mod log;
 pub(crate) mod market;
 pub(crate) mod mcp;
 pub(crate) mod mesh;

@@ -1,4 +1,6 @@
-//! `mesh30k network`: people who don't sit in one room make a public network, and keep its file fresh.
+//! `mesh30k network`: creates and renews the signed network file of a public network.
+//!
+//! The founders do not need to meet or share secrets: they exchange only files with public keys and signatures.
 
 mod checkpoint;
 mod founding;
@@ -25,21 +27,21 @@ use crate::output::{line, note};
 use crate::session::Session;
 use crate::when::When;
 
-/// Found a public network, and keep its file fresh.
+/// Create a public network and renew its network file.
 #[derive(Subcommand)]
 pub(crate) enum Network {
-    /// Make the public file that you hand in; your secret keys stay here.
+    /// Create an introduction file with your public keys, to send to the other founders.
     #[command(subcommand)]
     Introduce(Introduce),
-    /// Begin the file of a new network, with nobody in it yet.
+    /// Create the network file of a new network; add the founders afterwards with `network add`.
     #[command(after_help = "Example: mesh30k network new harbour-1 --threshold 2 --set voting_ms=172800000")]
     New(New),
-    /// Add the files that people handed in.
+    /// Add founders and bootstrap nodes from their introduction files.
     #[command(after_help = "Example: mesh30k network add network.json ana.json dan.json")]
     Add {
         /// The network file.
         file: PathBuf,
-        /// Made by `network introduce`.
+        /// Files created by `network introduce`.
         #[arg(required = true)]
         introductions: Vec<PathBuf>,
     },
@@ -48,89 +50,90 @@ pub(crate) enum Network {
     Sign {
         /// The network file.
         file: PathBuf,
-        /// The operator key that signs.
+        /// Operator key to sign with.
         #[arg(long, default_value = "operator")]
         key: String,
-        /// Don't compare its checkpoint with your node's chain.
+        /// Do not verify the file's trusted checkpoint against your node's chain.
         #[arg(long)]
         offline: bool,
     },
-    /// Whether a network file is fit to be published: signed, valid, in no single hand.
+    /// Check that a network file is valid and signed, and that no single founder controls the network.
     #[command(after_help = "Example: mesh30k network check network.json --has dan.json")]
     Check {
         /// The network file.
         file: PathBuf,
-        /// An introduction that must be in it as it was handed in; may be repeated.
+        /// Check that the network file includes this introduction file unchanged; can be repeated.
         #[arg(long, value_name = "FILE")]
         has: Vec<PathBuf>,
-        /// An earlier edition whose place it must be allowed to take.
+        /// Check that the network file is a valid successor of this earlier version.
         #[arg(long, value_name = "FILE")]
         after: Option<PathBuf>,
     },
-    /// What a network file says, and who has signed it.
+    /// Show a network file's contents and signers.
     #[command(after_help = "Example: mesh30k network show network.json")]
     Show {
         /// The network file.
         file: PathBuf,
     },
-    /// Make the next edition, with a fresh checkpoint from your node; operators sign it anew.
+    /// Create the next edition (version) of a network file, with a new trusted checkpoint; operators must sign it
+    /// again.
     #[command(after_help = "Example: mesh30k network renew network.json --expires +30d")]
     Renew(Renew),
-    /// Write a static page of how the network is, to be put on any web server.
+    /// Generate a static public status page for any web server.
     #[command(after_help = "Example: mesh30k network page --out public --network network.json")]
     Page(page::Page),
 }
 
 #[derive(Args)]
 pub(crate) struct New {
-    /// Name of its chain: a-z, 0-9 and dashes.
+    /// Chain name: a-z, 0-9 and dashes.
     chain: ChainId,
-    /// Operators who must sign together: this file, freezes, thaws.
+    /// Number of operator signatures required for the network file, freezes and thaws.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=15))]
     threshold: u8,
-    /// A parameter of the ledger; may be repeated.
+    /// Set a ledger parameter; can be repeated.
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parameter)]
     parameters: Vec<(Parameter, u64)>,
-    /// Where the file is written.
+    /// Output file.
     #[arg(long, value_name = "FILE", default_value = "network.json")]
     out: PathBuf,
     #[command(flatten)]
-    terms: Terms,
+    terms: EditionArgs,
 }
 
 #[derive(Args)]
 pub(crate) struct Renew {
     /// The network file.
     file: PathBuf,
-    /// Ask no node; the checkpoint stays as it is.
+    /// Keep the current trusted checkpoint instead of querying a node.
     #[arg(long)]
     offline: bool,
-    /// Leave this person's nodes out of the bootstrap list; may be repeated.
+    /// Remove this person's nodes from the bootstrap list; can be repeated.
     #[arg(long, value_name = "NAME")]
     drop: Vec<String>,
-    /// The protocol version that programs must speak by now.
+    /// Protocol version that nodes must support to join.
     #[arg(long, value_name = "VERSION")]
     protocol: Option<u64>,
-    /// Where the file of the network after this one is.
+    /// URL of the network file of the successor network.
     #[arg(long, value_name = "URL")]
     successor: Option<String>,
     #[command(flatten)]
-    terms: Terms,
+    terms: EditionArgs,
 }
 
-/// What every edition may say anew.
+/// Options that can change with each edition (version) of a network file.
 #[derive(Args)]
-struct Terms {
-    /// When this edition is too old to join by: 2027-03-01T08:00Z, or ahead as +30d.
+struct EditionArgs {
+    /// Expiry time of this edition, such as 2027-03-01T08:00Z or +30d. Nodes cannot join with an expired file.
     #[arg(long, value_name = "TIME", default_value = "+30d")]
     expires: When,
-    /// From when on newcomers join; at once when never given.
+    /// Time from which nodes can join [default: unchanged, or immediately for a new network]
     #[arg(long, value_name = "TIME")]
     starts: Option<When>,
-    /// When the network is given up.
+    /// Time at which the network shuts down.
     #[arg(long, value_name = "TIME")]
     ends: Option<When>,
-    /// A page to look at; may be repeated, and without a URL takes one away.
+    /// Add a link to a web page; can be repeated. An empty URL removes the link.
     #[arg(long = "page", value_name = "NAME=URL", value_parser = pair)]
     pages: Vec<(String, String)>,
 }
@@ -145,7 +148,7 @@ impl Network {
             Self::Add { file, introductions } => edit(session, &file, |network| {
                 introductions.iter().try_for_each(|path| {
                     let added = founding::add(network, &Introduction::read(path)?);
-                    added.with_context(|| format!("{} is not added", path.display()))
+                    added.with_context(|| format!("cannot add {}", path.display()))
                 })
             }),
             Self::Sign { file, key, offline } => sign(session, &file, &key, offline),
@@ -171,34 +174,39 @@ impl Renew {
         self.terms.apply(network, now)?;
         for name in &self.drop {
             let is_there = network.bootstrap.iter().any(|node| node.name == *name);
-            ensure!(is_there, UsageError(format!("{name} runs no bootstrap node; `mesh30k network show` lists those")));
+            ensure!(
+                is_there,
+                UsageError(format!("{name} has no bootstrap node; `mesh30k network show` lists the bootstrap nodes"))
+            );
             network.bootstrap.retain(|node| node.name != *name);
         }
         network.protocol = self.protocol.unwrap_or(network.protocol);
         network.successor = self.successor.clone().or(network.successor.take());
         if !self.offline {
             let newest = checkpoint::newest(session, &network.genesis);
-            network.checkpoint = Some(newest.context("there is no fresh checkpoint (--offline keeps the old one)")?);
+            network.checkpoint =
+                Some(newest.context("cannot fetch a new trusted checkpoint (use --offline to keep the old one)")?);
         }
         Ok(())
     }
 }
 
-impl Terms {
+impl EditionArgs {
     fn apply(&self, network: &mut NetworkDescription, now: TimeMs) -> Result<()> {
-        let expires = self.expires.seen_at(now);
-        network.starts = self.starts.map_or(network.starts, |starts| starts.seen_at(now));
+        let expires = self.expires.resolve_at(now);
+        network.starts = self.starts.map_or(network.starts, |starts| starts.resolve_at(now));
         let usable = network.starts.max(now);
         ensure!(expires > usable, UsageError(format!("--expires is {expires}; it must be later than {usable}")));
         network.expires = Some(expires);
-        network.ends = self.ends.map(|ends| ends.seen_at(now)).or(network.ends);
+        network.ends = self.ends.map(|ends| ends.resolve_at(now)).or(network.ends);
         network.pages.extend(self.pages.iter().cloned());
         network.pages.retain(|_, url| !url.is_empty());
         Ok(())
     }
 }
 
-/// Changes a file, which voids its signatures. One that had enough of them may be published, so the change makes the next edition.
+/// Edits a network file and discards its signatures. If the file was fully signed, increments its edition number,
+/// because it may already be published.
 fn edit(session: &Session, path: &Path, change: impl FnOnce(&mut NetworkDescription) -> Result<()>) -> Result<()> {
     let before = NetworkFile::read(path)?;
     let mut network = before.description().clone();
@@ -211,7 +219,7 @@ fn edit(session: &Session, path: &Path, change: impl FnOnce(&mut NetworkDescript
     show::progress(session, &file, path)
 }
 
-/// Whether it has all signatures it needs; an error where somebody changed what others had signed.
+/// Returns whether the file has enough signatures. Fails if the file was modified after signing.
 fn is_signed(file: &NetworkFile) -> Result<bool, NetworkFileError> {
     match file.verify_signatures() {
         Err(NetworkFileError::TooFewSignatures { .. }) => Ok(false),
@@ -225,7 +233,7 @@ fn sign(session: &Session, path: &Path, key: &str, offline: bool) -> Result<()> 
     check_genesis(&file)?;
     if let Some(checkpoint) = file.description().checkpoint.filter(|_| !offline) {
         let confirmed = checkpoint::confirm(session, file.genesis(), &checkpoint);
-        confirmed.context("your node does not confirm the checkpoint (--offline signs without asking)")?;
+        confirmed.context("your node cannot confirm the trusted checkpoint (use --offline to skip this check)")?;
     }
     file.sign(&session.unlock(key)?)?;
     replace(path, &file.to_json())?;
@@ -236,32 +244,33 @@ fn check(session: &Session, path: &Path, has: &[PathBuf], after: Option<&Path>, 
     let file = NetworkFile::read(path)?;
     check_genesis(&file)?;
     for own in has {
-        let missing = format!("{} is not in {} as it was handed in; don't take part", own.display(), path.display());
+        let missing =
+            format!("{} is missing from {} or was modified; do not join this network", own.display(), path.display());
         ensure!(founding::has(file.description(), &Introduction::read(own)?)?, RefusedError(missing));
     }
     match file.verify(now) {
-        // Neither keeps it from being published.
+        // Only warn about these errors. A network file may be published before the network starts or after it ends.
         Err(closed @ (NetworkFileError::NotStarted { .. } | NetworkFileError::Ended { .. })) => note(closed),
         verdict => verdict?,
     }
     if let Some(known) = after {
-        file.may_succeed(&NetworkFile::read(known)?)?;
+        file.check_successor_of(&NetworkFile::read(known)?)?;
     }
     show::progress(session, &file, path)?;
     if !session.wants_json() {
-        line("No single founder can freeze it, pass a vote or stop its chain.");
+        line("No single founder can freeze the network, pass a vote or stop the chain.");
     }
     Ok(())
 }
 
 fn check_genesis(file: &NetworkFile) -> Result<()> {
     power::check(file.description()).map_err(|error| RefusedError(error.to_string()))?;
-    file.genesis().initial_changes().context("the genesis can't begin a chain")?;
+    file.genesis().initial_changes().context("the genesis is invalid")?;
     Ok(())
 }
 
 fn pair(text: &str) -> Result<(String, String)> {
-    let (name, value) = text.split_once('=').context("a name, `=` and a value are needed")?;
+    let (name, value) = text.split_once('=').context("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -270,5 +279,5 @@ fn parameter(text: &str) -> Result<(Parameter, u64)> {
     let parameter: Parameter = name.parse()?;
     let (min, max) = parameter.bounds();
     let value = value.parse().ok().filter(|value| parameter.allows(*value));
-    Ok((parameter, value.with_context(|| format!("{parameter} is a whole number from {min} to {max}"))?))
+    Ok((parameter, value.with_context(|| format!("{parameter} must be a whole number from {min} to {max}"))?))
 }

@@ -1,4 +1,4 @@
-//! `mesh30k node`: make, run and configure one node.
+//! `mesh30k node`: creates, runs and configures a node.
 
 mod backup;
 mod rotate;
@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use mesh30k_config::datadir;
-use mesh30k_config::{Config, Layers, NetworkFile, explain};
+use mesh30k_arrival_core::hosted::Emulation;
+use mesh30k_config::{AgentSettings, Config, Layers, NetworkFile, datadir, explain};
+use mesh30k_emulator::{Replay, ReplayEmulator, ReplayedEnvironment};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::AccountId;
-use mesh30k_node::node::{Node as RunningNode, Progress};
+use mesh30k_node::{Node as RunningNode, Progress};
 use mesh30k_runtime::output::{Lines, flush_log};
 use mesh30k_runtime::{priority, telemetry};
 use serde::Serialize;
@@ -22,103 +23,103 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::cmd::recover::Recover;
 use crate::exit::UsageError;
-use crate::node_folder::NodeFolder;
+use crate::node_dir::NodeDir;
 use crate::output::{json, line, lines};
 use crate::session::Session;
 
-/// Make, run or configure one node.
+/// Create, run and configure a node.
 #[derive(Subcommand)]
 pub(crate) enum Node {
-    /// Make a node's folder: keys, genesis, configuration.
+    /// Create a node's data directory with keys, genesis and configuration.
     #[command(after_help = "Example: mesh30k node init --network network.json --agents 10 --region KE")]
     Init(InitArgs),
     /// Run a node until Ctrl-C.
     #[command(after_help = "Example: mesh30k node run --config ~/.local/share/mesh30k/mesh30k-local/node.toml")]
     Run {
-        /// Its configuration.
+        /// Configuration file of the node.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// Sets one key of the configuration, above the file and the environment; may be repeated.
+        /// Override a configuration key, taking precedence over the file and the environment; can be repeated.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         settings: Vec<String>,
     },
-    /// The public keys of a node, for votes and payments; its private keys stay where they are.
+    /// Show a node's peer ID, account and public keys.
     #[command(after_help = "Example: mesh30k node identity --config ~/.local/share/mesh30k/mesh30k-local/node.toml")]
     Identity {
-        /// Its configuration.
+        /// Configuration file of the node.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// New keys for what a node signs as a host, and for its agents; its account keeps its own. The node takes them up while it runs.
+    /// Rotate a node's host and agent keys without a restart; its account key is unchanged.
     #[command(after_help = "Example: mesh30k node rotate --config ~/.local/share/mesh30k/mesh30k-local/node.toml")]
     Rotate {
-        /// Its configuration.
+        /// Configuration file of the node.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Keys, settings and agents' state in one file; the node may run.
+    /// Back up a node's keys, configuration and agent state; the node can keep running.
     #[command(after_help = "Example: mesh30k node backup --config node.toml --out node.backup")]
     Backup {
-        /// Its configuration.
+        /// Configuration file of the node.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
-        /// A file that is not there yet.
+        /// Output file, which must not exist yet.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Verify a backup and make the node's folder of it again.
+    /// Verify a backup and restore a node's data directory from it.
     #[command(after_help = "Example: mesh30k node restore node.backup --dir restored")]
     Restore {
-        /// What `node backup` wrote.
+        /// File written by `node backup`.
         backup: PathBuf,
-        /// An empty or new folder.
+        /// Directory to restore into, which must be new or empty.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Let a chain go on that lost its majority of validators, or halted.
+    /// Recover a chain that has halted or lost its validator majority.
     #[command(subcommand)]
     Recover(Recover),
-    /// The configuration in force, or every key explained.
+    /// Show the effective configuration, or document all configuration keys.
     #[command(after_help = "Example: mesh30k node config --explain")]
     Config {
-        /// Every key with its meaning, range, unit and default.
+        /// List every key with its meaning, range, unit and default.
         #[arg(long)]
         explain: bool,
-        /// A configuration file to put together with the environment.
+        /// Configuration file to merge with the environment.
         #[arg(long, value_name = "FILE", conflicts_with = "explain")]
         config: Option<PathBuf>,
     },
 }
 
-/// What a new node needs to know.
+/// Arguments of `mesh30k node init`.
 #[derive(Args, Clone)]
 pub(crate) struct InitArgs {
-    /// The network to join: a file with its chain, genesis and bootstrap addresses.
+    /// Network file with the chain's genesis and bootstrap addresses.
     #[arg(long, value_name = "FILE")]
     network: PathBuf,
     #[command(flatten)]
     node: NodeArgs,
 }
 
-/// Where a node lies, and what is to stand in its configuration.
+/// The location and initial configuration of a node.
 #[derive(Args, Clone)]
 pub(crate) struct NodeArgs {
-    /// The node's folder; one per network in the data directory when not given.
+    /// Data directory of the node [default: one directory per network in the user's data directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
-    /// Agents to host.
+    /// Number of agents to host.
     #[arg(long)]
     agents: Option<u32>,
-    /// Where the machine stands: two letters of ISO 3166.
+    /// Country code of the machine's location (ISO 3166 alpha-2).
     #[arg(long)]
     region: Option<String>,
-    /// Where to listen for other nodes.
+    /// Address to listen on for peer-to-peer connections.
     #[arg(long, value_name = "MULTIADDR")]
     listen: Vec<String>,
-    /// Where the HTTP API listens.
+    /// Address to listen on for the HTTP API.
     #[arg(long, value_name = "ADDRESS")]
     api_listen: Option<String>,
-    /// Writes one key into the node's configuration; may be repeated.
+    /// Set a key in the node's configuration file; can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -128,12 +129,12 @@ impl Node {
         match self {
             Self::Init(args) => {
                 let made = args.init()?;
-                line(format!("made {}", made.display()));
+                line(format!("created {}", made.display()));
                 line(format!("run it: mesh30k node run --config {}", made.display()));
                 Ok(())
             }
             Self::Run { config, settings } => {
-                // A node goes on whoever reads what it says.
+                // The node must keep running even if stdout is blocked or closed.
                 let out = Lines::to(std::io::stdout())?;
                 run(&layers(Some(&config), &settings)?.finish()?, Arc::new(move |text: &str| out.line(text)))
             }
@@ -161,7 +162,7 @@ impl Node {
     }
 }
 
-/// What others have to know of a node; works while it runs.
+/// A node's public identity. It can be read while the node runs.
 #[derive(Serialize)]
 struct IdentityRow {
     peer: String,
@@ -170,11 +171,11 @@ struct IdentityRow {
     validator_key: PublicKey,
 }
 
-/// The folder with a node's keys, which is there.
+/// Returns the node's key directory. Fails if it does not exist.
 fn keys_of(config: &Config) -> Result<PathBuf> {
     let keys = datadir::keys_of(&config.node.data_dir);
     if !keys.is_dir() {
-        bail!("there are no keys at {}; `mesh30k node init` makes a node's folder with its keys", keys.display());
+        bail!("no keys found at {}; create the node with `mesh30k node init`", keys.display());
     }
     Ok(keys)
 }
@@ -198,15 +199,15 @@ fn identity(session: &Session, config: &Config) -> Result<()> {
 }
 
 impl InitArgs {
-    /// Makes the node's folder; an existing configuration is never overwritten.
+    /// Creates the node's data directory. Never overwrites an existing configuration.
     fn init(&self) -> Result<PathBuf> {
         let network = NetworkFile::read(&self.network)?;
-        // Whatever the time: founders make their nodes before the network starts.
+        // Skip the validity period check, because founders create their nodes before the network starts.
         network.verify_signatures()?;
-        let folder = NodeFolder::of(self.node.dir.as_deref(), &network)?;
+        let folder = NodeDir::of(self.node.dir.as_deref(), &network)?;
         let config = folder.config_file();
         if config.exists() {
-            bail!("{} exists already; run it with `mesh30k node run --config {0}`", config.display());
+            bail!("{} already exists; run the node with `mesh30k node run --config {0}`", config.display());
         }
         let identity = folder.write(&network, &self.node.settings(&folder, &network)?)?;
         line(format!("account {}", KeyPolicy::single(identity.account().public()).account()));
@@ -216,12 +217,12 @@ impl InitArgs {
 }
 
 impl NodeArgs {
-    /// What the folder's configuration is to say: the flags, over what it says by itself.
-    pub(crate) fn settings(&self, folder: &NodeFolder, network: &NetworkFile) -> Result<Layers> {
+    /// Returns the settings to save: the directory's existing settings, overridden by the flags.
+    pub(crate) fn settings(&self, folder: &NodeDir, network: &NetworkFile) -> Result<Layers> {
         folder.with_free_ports(self.over(folder.settings(network)?)?)
     }
 
-    /// The flags, over other layers.
+    /// Applies the flags on top of `layers`.
     pub(crate) fn over(&self, mut layers: Layers) -> Result<Layers> {
         for (flag, key, value) in [
             ("--agents", "agents.count", self.agents.map(|agents| agents.to_string())),
@@ -237,7 +238,7 @@ impl NodeArgs {
     }
 }
 
-/// Defaults, file, environment, flags.
+/// Loads the configuration layers in increasing precedence: defaults, file, environment, flags.
 pub(crate) fn layers(config: Option<&Path>, settings: &[String]) -> Result<Layers> {
     let mut layers = Layers::new();
     if let Some(path) = config {
@@ -247,7 +248,7 @@ pub(crate) fn layers(config: Option<&Path>, settings: &[String]) -> Result<Layer
 }
 
 pub(crate) fn with_environment(layers: Layers) -> Result<Layers> {
-    // Variables that are not text can't be ours.
+    // Skip variables that are not UTF-8; they cannot be mesh30k settings.
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     Ok(layers.variables(variables)?)
@@ -262,26 +263,37 @@ fn with_flags(mut layers: Layers, settings: &[String]) -> Result<Layers> {
     Ok(layers)
 }
 
+/// Returns the agent emulator for a local testnet node, or `None` if the node hosts real agents.
+fn emulation(agents: &AgentSettings) -> Result<Emulation> {
+    if !agents.replay {
+        return Ok(None);
+    }
+    let replay = Replay::embedded().context("the delay measurements in this binary are damaged")?;
+    let environment = ReplayedEnvironment::new(agents.seed, Arc::new(replay));
+    Ok(Some(Arc::new(ReplayEmulator::new(environment, agents.classes.counts(agents.count)))))
+}
+
 /// Runs a node until Ctrl-C or SIGTERM; a second signal ends the process at once.
 pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
+    let emulation = emulation(&config.agents)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .on_thread_start(priority::give_way)
+        .on_thread_start(priority::lower_thread_priority)
         .build()
         .context("starting the runtime")?;
     let ended = runtime.block_on(async {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        // Registration may have to wait for validators; leaving must not.
+        // Handle shutdown signals during startup too. Startup can block until the validators register the node.
         let started = tokio::select! {
-            started = RunningNode::start(config, progress) => Some(started?),
-            () = asked_to_end(&mut interrupt, &mut terminate) => None,
+            started = RunningNode::start(config, emulation, progress) => Some(started?),
+            () = shutdown_signal(&mut interrupt, &mut terminate) => None,
         };
         let Some(node) = started else { return Ok(()) };
-        asked_to_end(&mut interrupt, &mut terminate).await;
+        shutdown_signal(&mut interrupt, &mut terminate).await;
         tokio::select! {
             () = node.shutdown() => {}
-            () = asked_to_end(&mut interrupt, &mut terminate) => {}
+            () = shutdown_signal(&mut interrupt, &mut terminate) => {}
         }
         Ok(())
     });
@@ -289,7 +301,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     ended
 }
 
-async fn asked_to_end(interrupt: &mut Signal, terminate: &mut Signal) {
+async fn shutdown_signal(interrupt: &mut Signal, terminate: &mut Signal) {
     tokio::select! {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}

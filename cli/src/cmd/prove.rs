@@ -1,4 +1,4 @@
-//! `mesh30k ledger prove|verify`: proofs that need neither a node nor trust in one.
+//! `mesh30k ledger prove|verify`: receipts and state proofs that can be verified offline, without trusting a node.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::handover::signers;
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::state_receipt::{MAX_KEY_BYTES, StateReceipt};
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Height, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_ledger::validator_set_change::signers;
 use mesh30k_ledger::{export, query};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -24,24 +24,25 @@ use crate::files::read_text;
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// Bytes of a file that is read, at most: four times the largest receipt there can be.
+/// Maximum file size: four times the largest possible receipt.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 
-/// What to prove, and where to write it.
+/// Arguments of `mesh30k ledger prove`.
 #[derive(Args)]
 pub(crate) struct ProveArgs {
-    /// An account (ftns1...) or the name of a key.
+    /// An account (ftns1...) or a key name.
     #[arg(required_unless_present = "key")]
     account: Option<String>,
-    /// Instead of an account: any key of the state, in hexadecimal, as `ledger export` writes it.
+    /// Prove the value of a raw state key instead of an account's balance. Give the state key in hexadecimal, as
+    /// written by `ledger export`.
     #[arg(long, value_name = "HEX", conflicts_with = "account")]
     key: Option<String>,
-    /// The file to write; one that is there is not overwritten.
+    /// Output file, which must not exist yet.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
 }
 
-/// What a valid proof says of its block.
+/// Details of the block in a verified proof.
 #[derive(Serialize)]
 struct ProvenBlock {
     chain: ChainId,
@@ -50,11 +51,11 @@ struct ProvenBlock {
     epoch: Epoch,
     certified_by: Vec<NodeId>,
     validators: Vec<NodeId>,
-    handovers: usize,
+    validator_set_changes: usize,
     kept_by_operators: bool,
 }
 
-/// What a valid receipt proves.
+/// The result of verifying a receipt.
 #[derive(Serialize)]
 struct ProvenTransaction {
     id: TxId,
@@ -64,7 +65,7 @@ struct ProvenTransaction {
     block: ProvenBlock,
 }
 
-/// What a valid state proof proves.
+/// The result of verifying a state proof.
 #[derive(Serialize)]
 struct ProvenKey {
     key: String,
@@ -84,7 +85,9 @@ impl ProveArgs {
                 let key = hex::decode(hex).map_err(|error| UsageError(format!("--key is not hexadecimal: {error}")))?;
                 if key.is_empty() || key.len() > MAX_KEY_BYTES {
                     let found = key.len();
-                    return Err(UsageError(format!("--key has {found} bytes; 1 to {MAX_KEY_BYTES} are taken")).into());
+                    return Err(
+                        UsageError(format!("--key has {found} bytes, but must have 1 to {MAX_KEY_BYTES}")).into()
+                    );
                 }
                 (format!("/v1/proofs/keys/{}", hex::encode(&key)), key)
             }
@@ -94,15 +97,15 @@ impl ProveArgs {
             }
         };
         let receipt: StateReceipt = session.client()?.get(&path)?;
-        ensure!(receipt.key == key, "the node proves another key than the one it was asked for");
-        let mut file = File::create_new(&self.out).with_context(|| format!("{} can't be made", self.out.display()))?;
+        ensure!(receipt.key == key, "the node returned a proof for a different key than requested");
+        let mut file = File::create_new(&self.out).with_context(|| format!("cannot create {}", self.out.display()))?;
         let text = serde_json::to_vec_pretty(&receipt)?;
         file.write_all(&text).with_context(|| format!("writing {}", self.out.display()))?;
         if session.wants_json() {
             return json(&receipt);
         }
         line(format!("proof of the state after block {} written to {}", height(&receipt), self.out.display()));
-        line(format!("anybody checks it: mesh30k ledger verify {} --genesis genesis.json", self.out.display()));
+        line(format!("verify it with: mesh30k ledger verify {} --genesis genesis.json", self.out.display()));
         Ok(())
     }
 }
@@ -111,7 +114,7 @@ const fn height(receipt: &StateReceipt) -> Height {
     receipt.finality.header.height
 }
 
-/// Checks a receipt or a state proof, whichever the file is.
+/// Verifies a file that holds either a receipt or a state proof.
 pub(crate) fn verify(session: &Session, file: &Path, genesis: &Path) -> Result<()> {
     let genesis: Genesis = read_json(genesis)?;
     let text = read_text(file, FILE_BYTES_MAX)?;
@@ -121,14 +124,14 @@ pub(crate) fn verify(session: &Session, file: &Path, genesis: &Path) -> Result<(
         (true, false) => verify_receipt(session, &parse(file, &text)?, &genesis),
         (false, true) => verify_state(session, &parse(file, &text)?, &genesis),
         _ => bail!(
-            "{} is neither a receipt (`mesh30k ledger receipt`) nor a proof of state (`mesh30k ledger prove`)",
+            "{} is neither a receipt (`mesh30k ledger receipt`) nor a state proof (`mesh30k ledger prove`)",
             file.display()
         ),
     }
 }
 
 fn verify_receipt(session: &Session, receipt: &Receipt, genesis: &Genesis) -> Result<()> {
-    receipt.verify(genesis).context("the receipt proves nothing")?;
+    receipt.verify(genesis).context("the receipt is invalid")?;
     let proven = ProvenTransaction {
         id: receipt.id(),
         is_executed: receipt.outcome.is_executed(),
@@ -150,7 +153,7 @@ fn verify_receipt(session: &Session, receipt: &Receipt, genesis: &Genesis) -> Re
 }
 
 fn verify_state(session: &Session, receipt: &StateReceipt, genesis: &Genesis) -> Result<()> {
-    let nothing = "the proof of state proves nothing";
+    let nothing = "the state proof is invalid";
     let value = receipt.verify(genesis).context(nothing)?;
     let account = receipt.account_id();
     let balance = match account {
@@ -175,7 +178,7 @@ fn verify_state(session: &Session, receipt: &StateReceipt, genesis: &Genesis) ->
     match (proven.account, proven.balance_uftns, value) {
         (Some(account), Some(balance), _) => line(format!("valid: account {account} holds {balance} {after}")),
         (Some(account), None, _) => line(format!("valid: account {account} does not exist {after}")),
-        (None, _, None) => line(format!("valid: key {} holds nothing {after}", proven.key)),
+        (None, _, None) => line(format!("valid: key {} has no value {after}", proven.key)),
         (None, _, Some(value)) => {
             let kind = proven.kind.unwrap_or("record");
             line(format!("valid: key {} holds a {kind} of {} bytes {after}", proven.key, value.len()));
@@ -187,9 +190,9 @@ fn verify_state(session: &Session, receipt: &StateReceipt, genesis: &Genesis) ->
 }
 
 impl ProvenBlock {
-    /// Of a proof that was verified.
+    /// Extracts the block details from a finality proof. The caller must have verified the proof.
     fn of(finality: &FinalityProof, genesis: &Genesis) -> Result<Self> {
-        let authority = Authority::led_by(genesis, &finality.handovers)?;
+        let authority = Authority::led_by(genesis, &finality.validator_set_changes)?;
         let (header, certificate) = (&finality.header, &finality.certificate);
         Ok(Self {
             chain: genesis.chain,
@@ -198,7 +201,7 @@ impl ProvenBlock {
             epoch: certificate.epoch,
             certified_by: signers(certificate),
             validators: authority.validators().0.iter().map(|seat| seat.node).collect(),
-            handovers: finality.handovers.len(),
+            validator_set_changes: finality.validator_set_changes.len(),
             kept_by_operators: authority.place() != (certificate.epoch, certificate.round),
         })
     }
@@ -208,25 +211,27 @@ impl ProvenBlock {
         line(format!("block time {}", self.time));
         if self.kept_by_operators {
             line(format!(
-                "signed by nodes {} of the old validators, fewer than certify; kept by the operators' order",
+                "signed by nodes {} of the old validators, fewer than a quorum; retained by the operators' \
+                 recovery command",
                 names(&self.certified_by)
             ));
         } else {
             let (signed, all) = (names(&self.certified_by), names(&self.validators));
             line(format!("certified by nodes {signed} of validators {all} (epoch {})", self.epoch));
         }
-        if self.handovers > 0 {
-            let times = if self.handovers == 1 { "once" } else { &format!("{} times", self.handovers) };
-            line(format!("validators changed {times} since the genesis, by votes or by orders of its operators"));
+        if self.validator_set_changes > 0 {
+            let times =
+                if self.validator_set_changes == 1 { "once" } else { &format!("{} times", self.validator_set_changes) };
+            line(format!("validators changed {times} since the genesis, through governance or operator recovery"));
         }
     }
 }
 
-/// What a JSON file holds.
+/// Reads and parses a JSON file.
 pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
     parse(path, &read_text(path, FILE_BYTES_MAX)?)
 }
 
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T> {
-    serde_json::from_str(text).with_context(|| format!("{} is not what was expected", path.display()))
+    serde_json::from_str(text).with_context(|| format!("{} is not in the expected format", path.display()))
 }

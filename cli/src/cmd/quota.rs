@@ -12,78 +12,78 @@ use super::market::capability;
 use crate::output::{json, line, or_dash, table};
 use crate::session::{FINAL_TIMEOUT, Session};
 
-/// The right to work at the voted price, lent, sold and set aside.
+/// Lend, sell or reserve compute quota.
 #[derive(Subcommand)]
 pub(crate) enum Quota {
-    /// What an account has.
+    /// Show an account's quota.
     #[command(after_help = "Example: mesh30k quota show alice")]
     Show {
         /// An account (ftns1...) or the name of a key.
         account: String,
     },
-    /// What is offered, and what is lent.
+    /// List quota offers and loans.
     #[command(after_help = "Example: mesh30k quota list")]
     List,
-    /// Offer units for sale, or to lend for some periods.
+    /// Offer quota for sale, or as a loan for a number of periods.
     #[command(
         after_help = "Examples:\n  mesh30k quota offer 100 --price 0.5 --key keys/account.key\n  mesh30k quota offer 100 --price 0.1 \
                             --periods 7 --key keys/account.key"
     )]
     Offer {
-        /// Units a period.
+        /// Quota units per period.
         units: u64,
-        /// For all of it, in FTNS.
+        /// Total price, in FTNS.
         #[arg(long)]
         price: Uftns,
-        /// Of which capability.
+        /// Capability that the quota applies to.
         #[arg(long, default_value = "compute")]
         capability: String,
-        /// Lend it for so many periods, the running one included; sold for good without.
+        /// Lend the quota for this number of periods, including the current one; omit to sell it permanently.
         #[arg(long)]
         periods: Option<u32>,
         /// The owner's key.
         #[arg(long)]
         key: String,
     },
-    /// Buy or borrow what is offered.
+    /// Buy or borrow offered quota.
     #[command(after_help = "Example: mesh30k quota take \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key alice")]
     Take {
-        /// Name of the offer.
+        /// Offer id.
         offer: Hash,
         /// The key that pays.
         #[arg(long)]
         key: String,
     },
-    /// Call off an offer of yours.
+    /// Cancel your offer.
     #[command(after_help = "Example: mesh30k quota withdraw \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key keys/account.key")]
     Withdraw {
-        /// Name of the offer.
+        /// Offer id.
         offer: Hash,
         /// The owner's key.
         #[arg(long)]
         key: String,
     },
-    /// Set units aside for a task of yours; 0 sets them free.
+    /// Reserve quota for your task; 0 releases the reservation.
     #[command(after_help = "Example: mesh30k quota reserve \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e 50 --key alice")]
     Reserve {
-        /// The task's escrow.
+        /// Id of the task's escrow.
         escrow: EscrowId,
-        /// In all.
+        /// Total units to reserve; replaces the task's previous reservation.
         units: u64,
         /// The key that opened the escrow.
         #[arg(long)]
         key: String,
     },
-    /// Draw units from less urgent tasks for one of disaster response, in an emergency.
+    /// Draw quota from less urgent tasks for a disaster-response task during an emergency.
     #[command(after_help = "Example: mesh30k quota draw \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e 50 --key alice")]
     Draw {
-        /// The task's escrow.
+        /// Id of the task's escrow.
         escrow: EscrowId,
-        /// At most.
+        /// Maximum number of units to draw.
         units: u64,
         /// The key that opened the escrow.
         #[arg(long)]
@@ -102,7 +102,7 @@ impl Quota {
             }
             Self::Take { offer, key } => session.done(&key, Operation::TakeQuota(TakeQuota { offer }), "quota taken"),
             Self::Withdraw { offer, key } => {
-                session.done(&key, Operation::WithdrawQuota(WithdrawQuota { offer }), "offer called off")
+                session.done(&key, Operation::WithdrawQuota(WithdrawQuota { offer }), "offer cancelled")
             }
             Self::Reserve { escrow, units, key } => {
                 session.done(&key, Operation::ReserveQuota(ReserveQuota { escrow, units }), "quota set aside")

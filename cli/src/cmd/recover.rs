@@ -1,14 +1,14 @@
-//! `mesh30k node recover`: from a lost majority or a halt to a chain that goes on.
+//! `mesh30k node recover`: restarts a chain that has halted or lost its validator majority.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use mesh30k_chain::recovery::{self, NewSeats, Restart, SignedRestart, SignedStatement};
 use mesh30k_config::Config;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{NodeId, TimeMs};
-use mesh30k_node::recovery::{self, NewSeats, Restart, SignedRestart, SignedStatement};
 use mesh30k_runtime::clock::wall_ms;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,76 +20,78 @@ use crate::output::{json, line};
 use crate::session::Session;
 
 const HOUR_MS: u64 = 3_600_000;
-/// Largest file that is read: an order with the certificates it rests on.
+/// Maximum file size. It is large because a recovery command embeds its supporting certificates.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Let a chain go on that lost its majority of validators or halted: state, order, sign, apply, in this order, with the nodes
-/// stopped.
+/// Recover a chain that has halted or lost its validator majority. Stop the nodes, then run the subcommands `state`,
+/// `order`, `sign` and `apply`, in that order.
 #[derive(Subcommand)]
 pub(crate) enum Recover {
-    /// On each validator that is left: write down its last word. It never votes in the old round again.
+    /// Step 1, on each surviving validator: write a signed statement of the validator's last blocks.
+    ///
+    /// After this step, the validator never votes again in the chain's current round. Recovery starts a new round.
     #[command(after_help = "Example: mesh30k node recover state --config node.toml --out node-1.json")]
     State {
         #[command(flatten)]
         node: NodeArgs,
-        /// Where to write it.
+        /// Output file.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
-    /// Put the order together from what the validators wrote.
+    /// Step 2: build the recovery command from the validators' statements.
     #[command(
         after_help = "Example: mesh30k node recover order --config node.toml --statement node-1.json --statement node-2.json \
                       --out order.json"
     )]
     Order(OrderArgs),
-    /// Add an operator's signature to the order; as many operators as the ledger asks for, one after the other.
+    /// Step 3: sign the recovery command; repeat for each required operator.
     #[command(after_help = "Example: mesh30k node recover sign order.json --key alice")]
     Sign {
-        /// The order.
+        /// File with the recovery command.
         file: PathBuf,
-        /// The operator key that signs.
+        /// Operator key to sign with.
         #[arg(long, default_value = "operator")]
         key: String,
     },
-    /// On every node: check the signed order and carry it out. Start the node afterwards.
+    /// Step 4, on every node: verify and apply the signed command, then start the node.
     #[command(after_help = "Example: mesh30k node recover apply order.json --config node.toml")]
     Apply {
-        /// The signed order.
+        /// File with the signed recovery command.
         file: PathBuf,
         #[command(flatten)]
         node: NodeArgs,
     },
 }
 
-/// Whose folder.
+/// Selects a stopped node by its configuration.
 #[derive(Args)]
 pub(crate) struct NodeArgs {
-    /// The node's configuration; the node must not run.
+    /// Configuration file of the node, which must be stopped.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Sets one key of the configuration, above the file and the environment; may be repeated.
+    /// Override a configuration key, taking precedence over the file and the environment; can be repeated.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
 
-/// What an order consists of.
+/// Arguments of `mesh30k node recover order`.
 #[derive(Args)]
 pub(crate) struct OrderArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// What a validator wrote by `state`; once for each.
+    /// Statement written by `recover state`; repeat for each validator.
     #[arg(long = "statement", value_name = "FILE", required = true)]
     statements: Vec<PathBuf>,
-    /// An old validator that stays, by its node number; those with a statement when none is named.
+    /// Node ID of an old validator to keep; can be repeated [default: all validators with a statement]
     #[arg(long, value_name = "NODE")]
     keep: Vec<u64>,
-    /// A new validator: its node number and validator key.
+    /// Add a validator, given its node ID and validator key.
     #[arg(long, value_name = "NODE=KEY")]
     add: Vec<String>,
-    /// Void after so many hours, 1 to 168.
+    /// Hours until the command expires (1 to 168).
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(1..=168))]
     hours: u64,
-    /// Where to write it.
+    /// Output file.
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
 }
@@ -102,7 +104,8 @@ impl Recover {
                 write(&out, &statement)?;
                 let said = &statement.statement;
                 line(format!(
-                    "node {} stands on final block {}, with {} blocks ordered above it; it votes in round {} no more",
+                    "node {} is at final block {}, with {} blocks ordered after it; it will not vote in round \
+                     {} again",
                     said.node,
                     said.last_final.height,
                     said.tail.len(),
@@ -117,10 +120,11 @@ impl Recover {
                 let signed: SignedRestart = read(&file)?;
                 let tip = recovery::apply(&node.read()?, &signed)?;
                 line(format!(
-                    "this node goes on after block {} in epoch {}, round {}; start it: mesh30k node run --config {}",
+                    "this node will resume after block {} in epoch {}, round {}; start it: mesh30k node run \
+                     --config {}",
                     tip.height,
-                    signed.order.epoch,
-                    signed.order.round,
+                    signed.command.epoch,
+                    signed.command.round,
                     node.config.display()
                 ));
                 Ok(())
@@ -144,12 +148,13 @@ impl OrderArgs {
         let order = recovery::order(&self.node.read()?, statements, &seats, until)?;
         if order.validators.len() < 4 {
             line(format!(
-                "note: {} validators bear no liar and {} no failure; add seats by --add, or later by governance",
+                "note: {} validators tolerate no Byzantine fault and {} crash; add validators with --add, or \
+                 later through governance",
                 order.validators.len(),
-                if order.validators.len() < 3 { "also" } else { "hardly" }
+                if order.validators.len() < 3 { "no" } else { "at most one" }
             ));
         }
-        let unsigned = SignedRestart { order, signatures: Vec::new() };
+        let unsigned = SignedRestart { command: order, signatures: Vec::new() };
         write(&self.out, &unsigned)?;
         describe(session, &unsigned)?;
         line(format!("written to {}; next: mesh30k node recover sign {0}", self.out.display()));
@@ -157,7 +162,7 @@ impl OrderArgs {
     }
 }
 
-/// `7=<64 hex digits>`.
+/// Parses `NODE=KEY`, such as `7=<64 hex digits>`.
 fn seat(text: &str) -> Result<(NodeId, PublicKey)> {
     let parts = text.split_once('=').and_then(|(node, key)| Some((node.parse().ok()?, key.parse().ok()?)));
     let (node, key) = parts.ok_or_else(|| UsageError(format!("--add takes NODE=KEY, not `{text}`")))?;
@@ -169,12 +174,12 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<()> {
     describe(session, &signed)?;
     let secret = session.unlock(key)?;
     if signed.signatures.iter().any(|one| one.key == secret.public()) {
-        bail!("{} bears the signature of {key} already", file.display());
+        bail!("{} is already signed by {key}", file.display());
     }
-    signed.signatures.push(signed.order.sign(&secret));
+    signed.signatures.push(signed.command.sign(&secret));
     write(file, &signed)?;
     line(format!(
-        "{} signatures; with enough of them, on every node: mesh30k node recover apply {}",
+        "{} signatures; once there are enough, run on every node: mesh30k node recover apply {}",
         signed.signatures.len(),
         file.display()
     ));
@@ -182,23 +187,23 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<()> {
 }
 
 fn describe(session: &Session, signed: &SignedRestart) -> Result<()> {
-    let order: &Restart = &signed.order;
+    let order: &Restart = &signed.command;
     if session.wants_json() {
         return json(signed);
     }
     let seats: Vec<String> = order.validators.0.iter().map(|seat| seat.node.to_string()).collect();
     line(format!(
-        "chain {} goes on after final block {} ({})",
+        "chain {} resumes after final block {} ({})",
         order.context.chain, order.base.height, order.base.block
     ));
     line(format!("in epoch {}, round {}, with validators {}", order.epoch, order.round, seats.join(", ")));
     let said: Vec<String> = order.statements.iter().map(|one| one.statement.node.to_string()).collect();
-    line(format!("on the word of validators {}; void after {}", said.join(", "), order.valid_until));
+    line(format!("based on statements from validators {}; expires {}", said.join(", "), order.valid_until));
     Ok(())
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    read_json(path, FILE_BYTES_MAX, "what `mesh30k node recover` writes")
+    read_json(path, FILE_BYTES_MAX, "a file written by `mesh30k node recover`")
 }
 
 fn write(path: &Path, value: &impl Serialize) -> Result<()> {

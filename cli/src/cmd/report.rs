@@ -1,10 +1,10 @@
-//! `mesh30k report`: the key figures against their targets.
+//! `mesh30k report`: compares service-level indicators (SLIs) with their objectives (SLOs).
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use mesh30k_api::report::{FigurePeriod, FigureReport, FigureRow};
-use mesh30k_core::figures::KeyFigure;
+use mesh30k_api::report::{SliPeriod, SliReport, SliRow};
 use mesh30k_ledger::types::SectorId;
+use mesh30k_membership_core::sli::Sli;
 use mesh30k_terminal::grouped;
 
 use crate::output::{json, line, table};
@@ -14,10 +14,10 @@ use crate::units::hour;
 #[derive(Args)]
 #[command(after_help = "Examples:\n  mesh30k report\n  mesh30k report --by day --sector 0")]
 pub(crate) struct Report {
-    /// The last 24 hours, or the last 30 days.
+    /// Report by hour for the last 24 hours, or by day for the last 30 days.
     #[arg(long, value_enum, default_value_t = By::Hour)]
     by: By,
-    /// Only this sector.
+    /// Report only on this sector.
     #[arg(long)]
     sector: Option<SectorId>,
 }
@@ -36,35 +36,35 @@ impl Report {
         };
         let mut path = format!("/v1/report?by={by}");
         path.extend(self.sector.map(|sector| format!("&sector={sector}")));
-        let report: FigureReport = session.client()?.get(&path)?;
+        let report: SliReport = session.client()?.get(&path)?;
         if session.wants_json() {
             return json(&report);
         }
         let scope = self.sector.map_or_else(|| "The mesh".to_owned(), |sector| format!("Sector {sector}"));
         line(format!("{scope} in the last {span}"));
-        if !report.total.silent.is_empty() {
-            let nodes: Vec<String> = report.total.silent.iter().map(ToString::to_string).collect();
-            line(format!("Incomplete: no answer from node {}; what was counted there is missing.", nodes.join(", ")));
+        if !report.total.unresponsive.is_empty() {
+            let nodes: Vec<String> = report.total.unresponsive.iter().map(ToString::to_string).collect();
+            line(format!("Incomplete: no response from node {}; its data is missing.", nodes.join(", ")));
         }
         line("");
-        table(&["figure", "is", "target", "verdict", "rests on"], &[1], report.total.rows.iter().map(judged).collect());
+        table(&["SLI", "value", "SLO", "result", "samples"], &[1], report.total.rows.iter().map(judged).collect());
         if !report.periods.is_empty() {
             line("");
-            let headings = ["UTC", "quorum", "arrival", "foretold", "conflict", "avail.", "cascade", "host", "sector"];
+            let headings = ["UTC", "quorum", "arrival", "predicted", "conflict", "avail.", "cascade", "host", "sector"];
             let rows = report.periods.iter().map(|period| self.period(period));
             table(&headings, &[1, 2, 3, 4, 5, 6, 7, 8], rows.collect());
             line("");
-            line("Shares in %; host and sector: their recovery. ! missed, - nothing counted.");
+            line("Shares in %; host, sector: recovery time; ! SLO missed; - no data.");
         }
         Ok(())
     }
 
-    fn period(&self, period: &FigurePeriod) -> Vec<String> {
+    fn period(&self, period: &SliPeriod) -> Vec<String> {
         let name = match self.by {
             By::Hour => format!("{}:00", hour(period.start)),
             By::Day => period.start.date().chars().skip("2026-".len()).collect(),
         };
-        let cell = |row: &FigureRow| {
+        let cell = |row: &SliRow| {
             let mark = if row.met == Some(false) { "!" } else { "" };
             format!("{mark}{}", row.value_text().replace("min", "m").replace([' ', '%'], ""))
         };
@@ -72,16 +72,16 @@ impl Report {
     }
 }
 
-fn judged(row: &FigureRow) -> Vec<String> {
-    let sample = match row.figure {
-        KeyFigure::Quorum | KeyFigure::Cascade => "sector-event",
-        KeyFigure::Arrival | KeyFigure::Foretold | KeyFigure::Conflicts => "agent",
-        KeyFigure::Availability => "agent-minute",
-        KeyFigure::HostRecovery => "return",
-        KeyFigure::SectorRecovery => "takeover",
+fn judged(row: &SliRow) -> Vec<String> {
+    let sample = match row.sli {
+        Sli::Quorum | Sli::Cascade => "sector-event",
+        Sli::Arrival | Sli::Predicted | Sli::Conflicts => "agent",
+        Sli::Availability => "agent-minute",
+        Sli::HostRecovery => "recovery case",
+        Sli::SectorRecovery => "takeover",
     };
     let basis = match row.samples {
-        0 => "nothing counted yet".to_owned(),
+        0 => "no data yet".to_owned(),
         1 => format!("1 {sample}"),
         samples => format!("{} {sample}s", grouped(samples)),
     };

@@ -1,4 +1,4 @@
-//! `mesh30k say`: a sentence in the place of a command.
+//! `mesh30k say`: translates an English sentence into a command and runs it.
 
 use std::io::Write as _;
 
@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory as _, Parser as _};
 use crate::Cli;
 use crate::exit::UsageError;
 use crate::output::{json, line, note};
-use crate::say::{Grammar, Meaning};
+use crate::say::{Grammar, Translation};
 use crate::session::{NODE_KEY, Session};
 
 const SENTENCE_BYTES_MAX: usize = 1_000;
@@ -19,16 +19,16 @@ const SUGGESTIONS: usize = 3;
                         mesh30k say \"freeze cluster 3-2 for an hour because of a drill\"\n  \
                         mesh30k say --dry-run who voted against proposal 12")]
 pub(crate) struct Say {
-    /// One question or one order, in English.
+    /// A question or an instruction, in English.
     #[arg(required = true)]
     words: Vec<String>,
-    /// Only print the command.
+    /// Print the command without running it.
     #[arg(long)]
     dry_run: bool,
-    /// Run a command that changes something without asking.
+    /// Do not ask for confirmation before running a command that makes changes.
     #[arg(long, conflicts_with = "dry_run")]
     yes: bool,
-    /// The key that signs, and who "I" is.
+    /// Key to sign with; "I" and "my" in the sentence refer to its account.
     #[arg(long)]
     key: Option<String>,
 }
@@ -39,7 +39,7 @@ impl Say {
         let bytes = sentence.len();
         ensure!(
             bytes <= SENTENCE_BYTES_MAX,
-            UsageError(format!("the sentence has {bytes} bytes, limit is {SENTENCE_BYTES_MAX}"))
+            UsageError(format!("the sentence has {bytes} bytes; the limit is {SENTENCE_BYTES_MAX}"))
         );
         let meaning =
             grammar.understand(&sentence, self.key.as_deref()).ok_or_else(|| not_understood(&grammar, &sentence))?;
@@ -55,23 +55,23 @@ impl Say {
         let needs_own_key = meaning.arguments.iter().skip(1).any(|word| word == NODE_KEY);
         ensure!(
             !needs_own_key || session.account(NODE_KEY).is_ok(),
-            UsageError("no node has joined here, so say who you are with --key".into())
+            UsageError("no node has joined from this machine; specify your key with --key".into())
         );
         if let crate::Command::Freeze(freeze) = &command {
-            note(format_args!("It lasts {}, unless it is thawed.", freeze.span()));
+            note(format_args!("The freeze lasts {} unless it is thawed earlier.", freeze.span()));
         }
         ensure!(!meaning.writes || self.yes || is_confirmed()?, "nothing was run; answer y, or add --yes");
         crate::run(command, session.clone())
     }
 }
 
-/// As if it had been typed, with the same limits.
-pub(crate) fn parse(meaning: &Meaning) -> Result<Cli, UsageError> {
+/// Parses the translated command with clap, so that it gets the same validation as a command entered by hand.
+pub(crate) fn parse(meaning: &Translation) -> Result<Cli, UsageError> {
     Cli::try_parse_from(std::iter::once("mesh30k").chain(meaning.arguments.iter().map(String::as_str))).map_err(
         |error| {
             let said = error.to_string();
             let reason = said.lines().next().unwrap_or_default().trim_start_matches("error: ");
-            UsageError(format!("that means `{meaning}`, which can't be: {reason}"))
+            UsageError(format!("this translates to `{meaning}`, which is invalid: {reason}"))
         },
     )
 }
@@ -85,21 +85,25 @@ fn is_confirmed() -> Result<bool> {
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
-/// Names the nearest commands on its way.
+/// Prints suggestions for an unrecognised sentence and returns the usage error.
 fn not_understood(grammar: &Grammar, sentence: &str) -> UsageError {
     let nearest = nearest(grammar, sentence);
-    note(if nearest.is_empty() { "No command is near; `mesh30k --help` lists all." } else { "The nearest commands:" });
+    note(if nearest.is_empty() {
+        "No similar command found; `mesh30k --help` lists all commands."
+    } else {
+        "Similar commands:"
+    });
     for (name, help) in nearest {
         note(format_args!("  mesh30k {name}"));
         mesh30k_terminal::wrap(&help, "      ", 80).iter().for_each(note);
     }
     UsageError(match grammar.unknown(sentence).as_slice() {
-        [] => "not understood, nothing was run: no command means just that".to_owned(),
-        words => format!("not understood, nothing was run; unknown words: {}", words.join(", ")),
+        [] => "no command matches this sentence exactly, so nothing was run".to_owned(),
+        words => format!("no command matches this sentence, so nothing was run; unknown words: {}", words.join(", ")),
     })
 }
 
-/// Names and helps, of all commands there are.
+/// Returns the names and summaries of the commands that are most similar to the sentence.
 pub(crate) fn nearest(grammar: &Grammar, sentence: &str) -> Vec<(String, String)> {
     let root = Cli::command();
     let mut open: Vec<_> = root.get_subcommands().map(|command| (command.get_name().to_owned(), command)).collect();
@@ -107,9 +111,9 @@ pub(crate) fn nearest(grammar: &Grammar, sentence: &str) -> Vec<(String, String)
     while let Some((name, command)) = open.pop() {
         open.extend(command.get_subcommands().map(|below| (format!("{name} {}", below.get_name()), below)));
         let help = command.get_about().map(ToString::to_string).unwrap_or_default();
-        let nearness = grammar.nearness(sentence, &name, &help);
-        if nearness > 0 && !command.has_subcommands() {
-            found.push((std::cmp::Reverse(nearness), name, help));
+        let similarity = grammar.similarity(sentence, &name, &help);
+        if similarity > 0 && !command.has_subcommands() {
+            found.push((std::cmp::Reverse(similarity), name, help));
         }
     }
     found.sort();

@@ -1,4 +1,4 @@
-//! `mesh30k task`: have work done, and pay for it.
+//! `mesh30k task`: runs paid tasks on the mesh.
 
 mod steps;
 
@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use mesh30k_api::client::operations::{FindOrder, find};
-use mesh30k_api::client::tasks::{self, Module, Progress, TaskOrder, TaskResult};
 use mesh30k_api::modules::builtins;
-use mesh30k_execution::{CarbonAggregate, HostFunction, TaskEngine as _, WasmiEngine};
+use mesh30k_client::operations::{FindRequest, find};
+use mesh30k_client::tasks::{self, Module, Progress, TaskOrder, TaskResult};
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::operation::{EscrowCancel, Operation};
 use mesh30k_ledger::types::{EscrowId, Hash, Uftns};
-use mesh30k_node::tasks::WORK_BYTES_MAX;
+use mesh30k_sandbox::{CarbonAggregate, HostFunction, TaskEngine as _, WasmiEngine};
+use mesh30k_tasks::WORK_BYTES_MAX;
 use mesh30k_terminal::millis;
 
 use crate::carbon_table::carbon_table;
@@ -24,33 +24,33 @@ use crate::output::{json, line, note, table};
 use crate::session::Session;
 use crate::units;
 
-/// The shipped module whose input and output are known here.
+/// Name of a built-in WebAssembly module that gets special handling: this command converts its input and formats its
+/// output.
 const CARBON_AGGREGATE: &str = "carbon_aggregate";
-/// Largest table that is read for it.
+/// Maximum size of an input table for `carbon_aggregate`.
 const TABLE_BYTES_MAX: u64 = 1 << 30;
-/// Bytes of an output shown as text, at most.
+/// Maximum size of a task output that is printed as text.
 const SHOWN_BYTES_MAX: usize = 16_000;
 
-/// What a module must look like stands where people look who have one.
-const MODULE_HELP: &str = "\
-Examples:
+/// Help text that includes the WebAssembly ABI, so that module authors find it in `task run --help`.
+const MODULE_HELP: &str = "Examples:
   mesh30k task run hello --key alice
   mesh30k task run infer --text \"Why is the sky blue?\" --key alice
   mesh30k task run carbon_aggregate --input hours.csv --parts 20 --key bob
 
-A module of your own is core WebAssembly without WASI, SIMD or threads, at most 1 MiB, and exports
-  memory                           its one memory
-  alloc(len: i32) -> i32           room for the input
-  run(ptr: i32, len: i32) -> i64   output as pointer << 32 | length, or a negative number for a failure of its own
-  _initialize()                    called first, if it is there
-It may import mesh30k.log(ptr: i32, len: i32) and mesh30k.input_len() -> i32, and nothing else.
+A custom module must be core WebAssembly (no WASI, SIMD or threads) of at most 1 MiB. It exports:
+  memory                           its only memory
+  alloc(len: i32) -> i32           allocates a buffer for the input
+  run(ptr: i32, len: i32) -> i64   returns the output as pointer << 32 | length, or a negative error code
+  _initialize()                    optional; called first
+It may import only mesh30k.log(ptr: i32, len: i32) and mesh30k.input_len() -> i32.
 AssemblyScript: asc FILE.ts -o FILE.wasm --use abort=
 Rust: crate-type cdylib, --target wasm32-unknown-unknown; C: clang --target=wasm32 -nostdlib -Wl,--no-entry";
 
-/// Have work done, and pay for it.
+/// Run paid tasks on the mesh.
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// Have a WebAssembly module run, or an attached agent answer: escrow, dispatch, receipts, payment.
+    /// Run a task with a WebAssembly module or an attached agent, and pay through escrow.
     #[command(after_help = MODULE_HELP)]
     Run {
         #[command(flatten)]
@@ -58,65 +58,68 @@ pub(crate) enum Task {
         /// Write each part's output to DIR/part-N.
         #[arg(long, value_name = "DIR")]
         output: Option<PathBuf>,
-        /// The key that pays and signs.
+        /// Key that signs and pays.
         #[arg(long)]
         key: String,
     },
-    /// Lock the payment of a task and begin nothing yet: quota can be set aside for it, or drawn in an emergency.
+    /// Open a task's escrow without running the task.
+    ///
+    /// You can then reserve compute quota for the task, or borrow quota in an emergency.
     #[command(after_help = "Example: mesh30k task open hello --purpose disaster-response --hours 48 --key bob")]
     Open(steps::OpenArgs),
-    /// Have what is left of an open task done and pay it: a task, an order of work, or an auction that was won.
+    /// Run and pay for the remaining parts of an open task, market order or awarded auction.
     #[command(after_help = "Examples:\n  mesh30k task work \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e hello --key bob\n  mesh30k task \
                             work 5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e hello --unpaid --key bob")]
     Work(steps::WorkArgs),
-    /// End an open task: what of it is not paid comes back.
+    /// Cancel an open task and refund the unpaid parts.
     #[command(after_help = "Example: mesh30k task cancel \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key bob")]
     Cancel {
-        /// Id of the escrow.
+        /// Escrow ID of the task.
         escrow: EscrowId,
-        /// The key that opened it.
+        /// Key that opened the escrow.
         #[arg(long)]
         key: String,
     },
-    /// How far a task has come, by its escrow.
+    /// Show a task's progress.
     #[command(after_help = "Example: mesh30k task show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
-        /// Id of the escrow.
+        /// Escrow ID of the task.
         escrow: EscrowId,
     },
 }
 
-/// What is to be done.
+/// The WebAssembly module or attached agent to run, and its input.
 #[derive(Args)]
-pub(crate) struct What {
-    /// A .wasm file, a shipped module (hello, carbon_aggregate), the name of an attached agent, or a skill (run, infer, review).
+pub(crate) struct TaskInput {
+    /// A .wasm file, a built-in module (hello, carbon_aggregate), the name of an attached agent, or a skill (run,
+    /// infer, review).
     pub(super) module: String,
-    /// Its input; empty when none is given.
+    /// Read the input from this file [default: empty input]
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Its input, in the place of a file.
+    /// Use this text as the input.
     #[arg(long, conflicts_with = "input")]
     text: Option<String>,
 }
 
-/// What is to be done, and for how much.
+/// A task with its payment terms.
 #[derive(Args)]
 pub(crate) struct TaskArgs {
     #[command(flatten)]
-    what: What,
-    /// Cut a CSV into so many parts by lines (each keeps the header) for as many agents.
+    what: TaskInput,
+    /// Split a CSV input by rows into this many parts, one per agent; each part keeps the header row.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=4_096))]
     parts: u32,
-    /// The most a worker is paid for one part, in FTNS.
+    /// Maximum payment to the worker per part, in FTNS.
     #[arg(long, default_value = "1")]
     amount: Uftns,
-    /// Held for carbon charge, premium and royalty of one part, in FTNS; what the node advises, when not given.
+    /// FTNS to reserve per part for the carbon charge, premium and royalty [default: the node's recommendation]
     #[arg(long)]
     reserve: Option<Uftns>,
-    /// What it is for, as `mesh30k carbon purpose declare` takes it; general research without.
+    /// Purpose of the task; `mesh30k carbon purpose declare --help` lists the values [default: general-research]
     #[arg(long)]
     purpose: Option<Purpose>,
 }
@@ -138,7 +141,7 @@ impl Task {
             Self::Run { task, output, key } => {
                 let order = task.order(session)?;
                 let quiet = session.wants_json();
-                let result = tasks::run(&session.wallet(&key)?, &order, &|progress| tell(quiet, progress))?;
+                let result = tasks::run(&session.wallet(&key)?, &order, &|progress| print_progress(quiet, progress))?;
                 if let Some(dir) = output {
                     write_outputs(&dir, &result)?;
                 }
@@ -146,40 +149,45 @@ impl Task {
             }
             Self::Open(args) => steps::open(session, &args),
             Self::Work(args) => steps::work(session, &args),
-            Self::Cancel { escrow, key } => session.told(&key, Operation::EscrowCancel(EscrowCancel { escrow })),
+            Self::Cancel { escrow, key } => {
+                session.execute_and_print(&key, Operation::EscrowCancel(EscrowCancel { escrow }))
+            }
             Self::Show { escrow } => show(session, escrow),
         }
     }
 }
 
-/// The task that a module and an input make, checked as far as can be before anything is paid.
-pub(super) fn read_order(session: &Session, what: &What, parts: u32) -> Result<TaskOrder> {
+/// Builds the task request. Runs all local validation before any payment is made.
+pub(super) fn read_order(session: &Session, what: &TaskInput, parts: u32) -> Result<TaskOrder> {
     let module = what.module.as_str();
     let order = TaskOrder::new(read_module(session, module)?, read_inputs(what, parts)?);
     if order.module.skill().is_some() && order.inputs.iter().any(|input| std::str::from_utf8(input).is_err()) {
-        return Err(UsageError("attached agents take UTF-8 text, and this input is none".to_owned()).into());
+        return Err(
+            UsageError("attached agents accept only UTF-8 text, but the input is not valid UTF-8".to_owned()).into()
+        );
     }
     let module_bytes = if let Module::Bytes(bytes) = &order.module { bytes.len() } else { module.len() };
     let largest = order.inputs.iter().map(Vec::len).max().unwrap_or(0);
     let bytes = module_bytes.saturating_add(largest).saturating_add(order.inputs.len() * size_of::<Hash>());
     if bytes > WORK_BYTES_MAX {
         let text = format!(
-            "the module and the input of a part have {bytes} bytes together, at most {WORK_BYTES_MAX} travel; cut the input into more \
-             parts with --parts"
+            "the module and the largest part's input total {bytes} bytes, but the limit is {WORK_BYTES_MAX}; \
+             split the input into more parts with --parts"
         );
         return Err(UsageError(text).into());
     }
     Ok(order)
 }
 
-/// Work for attached agents, if the word is a skill or what one of them is called.
+/// Resolves `word` as a skill or as the name of an attached agent.
 fn attached(session: &Session, word: &str) -> Result<Option<Module>> {
     if let Ok(skill) = word.parse() {
         return Ok(Some(Module::Skill { skill, name: None }));
     }
     let Some(name) = word.parse().ok().filter(|_| !word.ends_with(".wasm")) else { return Ok(None) };
     let (capabilities, state) = (vec!["attached".to_owned()], Some("any".to_owned()));
-    let found = find(&session.client()?, &FindOrder { capabilities, state, n: Some(10_000), ..FindOrder::default() })?;
+    let found =
+        find(&session.client()?, &FindRequest { capabilities, state, n: Some(10_000), ..FindRequest::default() })?;
     let mut can = found.iter().filter(|row| row.name == Some(name)).flat_map(|row| &row.capabilities);
     Ok(can.find_map(|word| word.parse().ok()).map(|skill| Module::Skill { skill, name: Some(name) }))
 }
@@ -194,7 +202,7 @@ fn read_module(session: &Session, name: &str) -> Result<Module> {
         }
         let known: Vec<&str> = builtins().iter().map(|module| module.name).collect();
         let text = format!(
-            "`{name}` is no file, no shipped module ({}), no skill (run, infer, review) and no attached agent",
+            "`{name}` is not a file, a built-in module ({}), a skill (run, infer, review) or an attached agent",
             known.join(", ")
         );
         return Err(UsageError(text).into());
@@ -203,15 +211,15 @@ fn read_module(session: &Session, name: &str) -> Result<Module> {
     let checked = WasmiEngine::new().check(&bytes, &HostFunction::ALL);
     checked.map_err(|error| {
         UsageError(format!(
-            "{name} can't run as a task: {error}; `mesh30k task run --help` says what a module must look like"
+            "{name} can't run as a task: {error}; see `mesh30k task run --help` for the module requirements"
         ))
     })?;
     Ok(Module::Bytes(bytes))
 }
 
-fn read_inputs(What { module, input, text }: &What, parts: u32) -> Result<Vec<Vec<u8>>> {
+fn read_inputs(TaskInput { module, input, text }: &TaskInput, parts: u32) -> Result<Vec<Vec<u8>>> {
     let Some(path) = input else {
-        // Without a file there is nothing to split: every part gets the same.
+        // Without a file there is nothing to split, so every part gets the same input.
         return Ok(vec![text.clone().unwrap_or_default().into_bytes(); parts as usize]);
     };
     let bytes = if module == CARBON_AGGREGATE {
@@ -226,7 +234,7 @@ fn read_inputs(What { module, input, text }: &What, parts: u32) -> Result<Vec<Ve
     Ok(tasks::split_csv(&bytes, parts as usize)?)
 }
 
-pub(super) fn tell(quiet: bool, progress: Progress) {
+pub(super) fn print_progress(quiet: bool, progress: Progress) {
     if quiet {
         return;
     }
@@ -234,12 +242,13 @@ pub(super) fn tell(quiet: bool, progress: Progress) {
         Progress::Opened { escrow } => note(format_args!("escrow {escrow} is open")),
         Progress::Done { part, of } => note(format_args!("{part} of {of} parts done")),
         Progress::Released { part, of } if part == of => {
-            note(format_args!("{of} of {of} parts paid, every payment proven"))
+            note(format_args!("{of} of {of} parts paid, all payments verified"))
         }
         Progress::Released { .. } => {}
         Progress::Cancelled { outcome } => note(outcome),
         Progress::Kept { escrow, reason } => note(format_args!(
-            "what is locked in escrow {escrow} comes back at its deadline ({reason}); `mesh30k task cancel {escrow}` asks for it again"
+            "the funds in escrow {escrow} will be refunded at its deadline ({reason}); run `mesh30k task \
+             cancel {escrow}` to retry now"
         )),
     }
 }
@@ -271,7 +280,7 @@ pub(super) fn print(session: &Session, module: &str, result: &TaskResult) -> Res
     let headings = ["part", "agent", "node", "took", "energy", "CO2e", "price"];
     table(&headings, &[0, 1, 2, 3, 4, 5, 6], rows.collect());
     line(format!(
-        "{} of {} payments proven offline; price {}, {} ({}), {} CO2e",
+        "{} of {} payments verified offline; price {}, {} ({}), {} CO2e",
         result.receipts_verified,
         result.parts.len(),
         Uftns(result.price_uftns),
@@ -300,7 +309,7 @@ fn print_output(module: &str, result: &TaskResult) -> Result<()> {
         table(&["authority", "hours", "missing", "mean g/kWh"], &[1, 2, 3], rows.collect());
         if merged.refused > 0 {
             line(format!(
-                "{} of {} lines could not be read and are NOT in these figures",
+                "{} of {} lines could not be parsed and are NOT included in these totals",
                 merged.refused, merged.lines
             ));
         }
@@ -313,7 +322,7 @@ fn print_output(module: &str, result: &TaskResult) -> Result<()> {
                 text.lines().for_each(|text| line(format!("  {text}")));
             }
             Ok(text) if text.len() <= SHOWN_BYTES_MAX => line(format!("part {}: {text}", part.part)),
-            _ => line(format!("part {}: {} bytes; keep them with --output DIR", part.part, part.output.len())),
+            _ => line(format!("part {}: {} bytes; save the output with --output DIR", part.part, part.output.len())),
         }
     }
     Ok(())
@@ -329,6 +338,6 @@ fn show(session: &Session, escrow: EscrowId) -> Result<()> {
         row.escrow, row.status, row.released_parts, row.parts, row.locked_uftns
     ));
     line(format!("  module {}, task {}, opened by {}", row.module, row.task, row.opener));
-    line(format!("  this node holds receipts of {} parts", row.receipts.len()));
+    line(format!("  this node has receipts for {} parts", row.receipts.len()));
     Ok(())
 }

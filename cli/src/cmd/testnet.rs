@@ -1,4 +1,4 @@
-//! `mesh30k testnet`: a whole mesh of real node processes on this machine.
+//! `mesh30k testnet`: runs or simulates a local test network.
 
 mod replay;
 
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use mesh30k_api::client::wallet::Wallet;
-use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::status::Status;
+use mesh30k_client::wallet::Wallet;
+use mesh30k_client::{ApiClient, ClientError, in_parallel};
 use mesh30k_config::running::{self, RunningTestnet};
 use mesh30k_testnet::layout::{Layout, OPERATOR, USERS};
 use mesh30k_testnet::sim::{self, Scenario, SimOptions, StrategyKind};
@@ -23,84 +23,89 @@ use super::dashboard::Server;
 use crate::output::{json, line, note, or_dash, sentence, table};
 use crate::session::Session;
 
-/// How long the driver may take to end its nodes and itself.
+/// Timeout for the driver (the `testnet up` process) to stop its nodes and exit.
 const DOWN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pace at which it is looked at.
+/// Polling interval while waiting for the driver to exit.
 const DOWN_POLL: Duration = Duration::from_millis(50);
-/// How long one node may take to say how it is.
+/// Timeout for one node's status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A whole mesh of real node processes on this machine.
+/// Run or simulate a local test network.
 #[derive(Subcommand)]
 pub(crate) enum Testnet {
-    /// Start one, show what it does, and keep it running until Ctrl-C.
+    /// Start a local testnet, run the demo, and keep running until Ctrl-C.
     #[command(after_help = "Example: mesh30k testnet up --nodes 20 --agents 3000")]
     Up(UpArgs),
-    /// End the one that runs.
+    /// Stop the running testnet.
     #[command(after_help = "Example: mesh30k testnet down")]
     Down,
-    /// Simulate one of any size under a virtual clock, and compare strategies on the same events.
+    /// Simulate a mesh of any size in virtual time, and compare delivery strategies.
     #[command(
         after_help = "Examples:\n  mesh30k testnet sim --agents 3000 --waves 20\n  mesh30k testnet sim --scenario liars \
                             --seed 7 --explain\n  mesh30k testnet sim --delays rtt_ms_slices.csv.gz --json"
     )]
     Sim(SimArgs),
-    /// Replay a recorded day of work through the ledger's own code, and audit it.
+    /// Replay a recorded day of work through the ledger and audit the result.
     #[command(subcommand)]
     Replay(Replay),
-    /// Its nodes, one a line.
+    /// List the nodes of the running testnet.
     #[command(after_help = "Example: mesh30k testnet status")]
     Status,
+    /// Run a helper process that detects machine stalls by measuring sleep overshoot. Timing checks start it
+    /// automatically.
+    #[command(hide = true, after_help = "Example: mesh30k testnet witness")]
+    Witness,
 }
 
-/// How large, and where.
+/// Arguments of `mesh30k testnet up`.
 #[derive(Args)]
 pub(crate) struct UpArgs {
-    /// Node processes [default: 8]
+    /// Number of node processes [default: 8]
     #[arg(long)]
     nodes: Option<usize>,
-    /// Agents in all, spread over the nodes [default: 600]
+    /// Total number of agents, spread across the nodes [default: 600]
     #[arg(long)]
     agents: Option<u32>,
-    /// Nodes that vote on blocks [default: 4]
+    /// Number of validator nodes [default: 4]
     #[arg(long)]
     validators: Option<usize>,
-    /// Do everything once and exit: 0 only if each step held.
+    /// Run the demo once and exit; the exit code is 0 only if every step passed.
     #[arg(long)]
     once: bool,
-    /// Where it keeps its files, and goes on with what was stopped there; a temporary folder when none is given.
+    /// Directory for the testnet's files. If it holds a stopped testnet, that testnet resumes [default: a temporary
+    /// directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Keep the folder afterwards.
+    /// Keep the directory after exit.
     #[arg(long)]
     keep: bool,
 }
 
-/// What is simulated.
+/// Arguments of `mesh30k testnet sim`.
 #[derive(Args)]
 pub(crate) struct SimArgs {
-    /// Agents, up to a million.
+    /// Number of agents, up to one million.
     #[arg(long, default_value_t = 30_000)]
     agents: u32,
-    /// Events, each to everybody; a hundred are an hour.
+    /// Number of events, each sent to all agents; 100 events span one simulated hour.
     #[arg(long, default_value_t = 100)]
     waves: u32,
-    /// Seed of everything random: the same one gives the same run, bit for bit.
+    /// Random seed; the same seed reproduces a run exactly.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// What goes wrong: mixed, replayed, liars, slowdown, coordinator-killed or lead-stalled.
+    /// Fault scenario: mixed, replayed, liars, slowdown, coordinator-killed or lead-stalled.
     #[arg(long, default_value = "mixed", value_name = "NAME")]
     scenario: Scenario,
-    /// Measured round trips to replay instead of the built-in ones, in the form of any of them; may be given several times.
+    /// Replay round-trip times from this file; can be repeated. The file must use the format of a built-in data set.
     #[arg(long, value_name = "FILE")]
     delays: Vec<PathBuf>,
-    /// Only this strategy: first_draft, learned_throw, hold or hold_hedge; may be given several times.
+    /// Simulate only this strategy: first_draft, learned_throw, hold or hold_hedge; can be repeated.
     #[arg(long, value_name = "NAME")]
     strategy: Vec<StrategyKind>,
-    /// Wanted probability of being armed by T, instead of each strategy's own.
+    /// Target probability that an agent is ready by T; overrides each strategy's default.
     #[arg(long, value_name = "P")]
     target_p: Option<f64>,
-    /// Tell who missed and why.
+    /// Explain which agents missed T and why.
     #[arg(long)]
     explain: bool,
 }
@@ -142,14 +147,15 @@ impl Testnet {
             }),
             Self::Down => down(),
             Self::Status => status(session),
+            Self::Witness => mesh30k_testnet::witness::serve(),
             Self::Replay(replay) => replay.run(session),
         }
     }
 }
 
-/// A dashboard with all keys of a local network, for as long as this process lives.
+/// Starts a dashboard with all keys of a local testnet. It runs until this process exits.
 fn dashboard(layout: &Layout) -> Result<String> {
-    let client = ApiClient::new(&layout.nodes.first().context("the network has no node")?.api_url());
+    let client = ApiClient::new(&layout.nodes.first().context("the network has no nodes")?.api_url());
     let names = [OPERATOR].into_iter().chain(USERS.map(|(name, _)| name));
     let wallets = names.map(|name| Ok((name.to_owned(), Wallet::open(client.clone(), layout.unlock(name)?)?)));
     let server = Server::new(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, &client, wallets.collect::<Result<_>>()?)?;
@@ -167,12 +173,12 @@ fn down() -> Result<()> {
     let mut waited = Duration::ZERO;
     while running.is_alive() {
         if waited >= DOWN_TIMEOUT {
-            bail!("the testnet's driver (pid {}) has not ended within {} s", running.pid, DOWN_TIMEOUT.as_secs());
+            bail!("the testnet's driver (pid {}) did not exit within {} s", running.pid, DOWN_TIMEOUT.as_secs());
         }
         thread::sleep(DOWN_POLL);
         waited += DOWN_POLL;
     }
-    line(format!("the testnet in {} has ended", running.dir.display()));
+    line(format!("stopped the testnet in {}", running.dir.display()));
     Ok(())
 }
 
@@ -221,5 +227,5 @@ fn rows(running: &RunningTestnet) -> Vec<NodeRow> {
         };
         NodeRow { name: node.name.clone(), api: node.api.clone(), pid: node.pid, status, problem }
     };
-    running.nodes.iter().map(row).collect()
+    in_parallel(&running.nodes, row)
 }

@@ -1,31 +1,31 @@
-//! `mesh30k token`: what lets a program spend from the node's account without its key.
+//! `mesh30k token`: spending tokens. A token lets a program pay from the node's account without the account key.
 
 use anyhow::Result;
 use clap::Subcommand;
 use mesh30k_api::tokens::{TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_api::work::Accepted;
-use mesh30k_core::attached::AgentName;
 use mesh30k_ledger::types::Uftns;
+use mesh30k_types::agent_name::AgentName;
 
 use crate::output::{json, line, note, table};
 use crate::session::Session;
 
-/// Let a program spend from the node's account, up to a limit.
+/// Manage API tokens that can spend from the node's account.
 #[derive(Subcommand)]
 pub(crate) enum Token {
-    /// Make a token and print it, this once.
+    /// Create a spending token and print it; it cannot be shown again.
     #[command(after_help = "Example: mesh30k token new editor --spend 5")]
     New {
-        /// What it is for.
+        /// Name of the token.
         name: AgentName,
-        /// The most it ever spends.
+        /// Total spending limit.
         #[arg(long, value_name = "FTNS")]
         spend: Uftns,
     },
-    /// The tokens there are, and what each has spent.
+    /// List tokens and how much each has spent.
     #[command(after_help = "Example: mesh30k token list")]
     List,
-    /// End a token.
+    /// Revoke a token.
     #[command(after_help = "Example: mesh30k token revoke editor")]
     Revoke { name: AgentName },
 }
@@ -39,7 +39,9 @@ impl Token {
                 if session.wants_json() {
                     return json(&answer);
                 }
-                note(format_args!("It spends up to {spend} of this node's account, and is shown only now."));
+                note(format_args!(
+                    "This token can spend up to {spend} from this node's account. It is shown only once."
+                ));
                 line(answer.token);
             }
             Self::List => {

@@ -1,4 +1,6 @@
-//! `mesh30k top`: the live stream in a terminal. This file holds the terminal and the connection; `app` decides and `views` draws.
+//! `mesh30k top`: a live terminal UI.
+//!
+//! This module owns the terminal and the connection, `app` holds the state, and `views` renders it.
 
 mod app;
 mod histogram;
@@ -14,9 +16,9 @@ use std::{iter, thread};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::live::LiveMessage;
 use mesh30k_api::mesh::MeshLayout;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::{Line, Tone};
 use ratatui::DefaultTerminal;
@@ -29,26 +31,29 @@ use crate::exit::UsageError;
 use crate::session::Session;
 use crate::signal::on_signal;
 
-/// Inputs that wait. While the terminal takes nothing the stream is not read, and the node skips states.
+/// Capacity of the input queue. The bound provides backpressure: if the terminal blocks, this process stops reading and
+/// the node skips updates.
 const INPUTS_MAX: usize = 16;
-/// Without input the screen is drawn this often, and a node that is gone is tried.
+/// Interval for redrawing while idle, and for reconnecting to the node.
 const TICK: Duration = Duration::from_secs(1);
 
-/// Watch the mesh and this node, live.
+/// Monitor the mesh and this node live in the terminal.
 #[derive(Args)]
-#[command(after_help = "Example: mesh30k top\n\nKeys: 1 to 5 or Tab choose a view, arrows and pages scroll, q leaves.")]
+#[command(
+    after_help = "Example: mesh30k top\n\nKeys: 1 to 5 or Tab switch views; Up, Down, PgUp and PgDn scroll; q quits."
+)]
 pub(crate) struct Top {}
 
 impl Top {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         if session.wants_json() || !io::stdout().is_terminal() {
-            return Err(UsageError("top draws on a terminal; for text or JSON use `mesh30k status`".into()).into());
+            return Err(UsageError("top requires a terminal; for text or JSON use `mesh30k status`".into()).into());
         }
         let client = session.client()?;
         let (news, inputs) = sync_channel(INPUTS_MAX);
         on_signal(news.clone(), Input::Quit)?;
-        // A panic restores the terminal, too.
-        let mut terminal = ratatui::try_init().context("taking over the terminal")?;
+        // This also installs a panic hook that restores the terminal.
+        let mut terminal = ratatui::try_init().context("initialising the terminal")?;
         let keys = news.clone();
         thread::spawn(move || read_keys(&keys));
         thread::spawn(move || follow(&client, &news));
@@ -81,7 +86,7 @@ fn styled(line: &Line) -> text::Line<'_> {
         Tone::Good => Style::new().green(),
         Tone::Warn => Style::new().yellow(),
         Tone::Bad => Style::new().red().bold(),
-        Tone::Calm => Style::new().cyan(),
+        Tone::Neutral => Style::new().cyan(),
     };
     line.pieces().iter().map(|(tone, text)| Span::styled(text.as_str(), style(*tone))).collect()
 }
@@ -89,11 +94,11 @@ fn styled(line: &Line) -> text::Line<'_> {
 fn read_keys(inputs: &SyncSender<Input>) {
     let input = |event: Event| event.as_key_press_event().map_or(Input::Resized, Input::Key);
     let mut all = iter::from_fn(|| event::read().ok()).map(input).chain([Input::Quit]);
-    // Fails when the screen has ended.
+    // Sending fails once the UI has exited.
     let _ = all.try_for_each(|input| inputs.send(input).ok());
 }
 
-/// For as long as the process runs: a node that is gone may come back.
+/// Follows the node's live stream, reconnecting for as long as the process runs.
 fn follow(client: &ApiClient, inputs: &SyncSender<Input>) {
     let tell = |input| drop(inputs.send(input));
     loop {
@@ -114,7 +119,8 @@ fn listen(client: &ApiClient, tell: impl Fn(Input)) -> Result<(), ClientError> {
                 if mesh.layout != layout.version {
                     layout = client.get("/v1/mesh/layout")?;
                 }
-                // Else the layout has changed once more, and its cells are on their way.
+                // If the versions still differ, the layout has changed again. Skip this update and wait for the next
+                // one.
                 if mesh.layout == layout.version {
                     tell(Input::Map(map::Map::new(&layout, &mesh)));
                 }

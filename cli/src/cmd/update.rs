@@ -1,4 +1,4 @@
-//! `mesh30k update`: the newest release in place of this program.
+//! `mesh30k update`: replaces this binary with the latest signed release.
 
 mod release;
 mod swap;
@@ -25,36 +25,35 @@ use crate::fetch::{fetch, fetch_text};
 use crate::output::{json, lines, note};
 use crate::session::Session;
 
-/// Where the newest release lies. An input of the build.
+/// URL of the latest release, set at build time.
 const BUILT_IN_URL: Option<&str> = option_env!("MESH30K_RELEASE_URL");
-/// The public keys of which one must have signed it, divided by spaces. An input of the build.
+/// Trusted release signing keys, separated by spaces and set at build time. A signature from any one of them is enough.
 const BUILT_IN_KEYS: Option<&str> = option_env!("MESH30K_RELEASE_KEYS");
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// What lies here belongs to the package manager.
+/// Binaries in this directory belong to the package manager.
 const PACKAGED: &str = "/usr/bin";
 const LIST_BYTES_MAX: u64 = 1 << 16;
 const DOWNLOAD_BYTES_MAX: u64 = 1 << 27;
-/// Enough for 20 MB at 100 kbit/s.
+/// Download timeout, long enough for 20 MB at 100 kbit/s.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(30);
 
-const HELP: &str = "\
-Examples:
+const HELP: &str = "Examples:
   mesh30k update
   mesh30k update --check --from https://example.org/mirror
 
-A node that runs goes on with the old program until it is started again.";
+A running node keeps using the old version until it is restarted.";
 
-/// Replace this program with the newest release, if that is signed.
+/// Update this program to the latest signed release.
 #[derive(Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Update {
-    /// Only say whether there is a newer one.
+    /// Only check whether a newer release exists.
     #[arg(long)]
     check: bool,
-    /// Where the release lies; the address this program was built with when not given.
+    /// URL of the release [default: the URL set at build time]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
-    /// Trust this minisign key in place of those this program was built with; may be repeated.
+    /// Trust this minisign public key instead of the built-in keys; can be repeated.
     #[arg(long, value_name = "KEY")]
     public_key: Vec<String>,
 }
@@ -77,7 +76,7 @@ impl Update {
         let newest = release.version();
         let outcome = match newest.cmp_precedence(&Version::parse(VERSION)?) {
             Ordering::Less => bail!(
-                "{url} offers {newest}, older than this program's {VERSION}; try later, or name another address with --from"
+                "{url} offers {newest}, older than the installed {VERSION}; try later, or use another URL with --from"
             ),
             Ordering::Equal => Outcome::Current,
             Ordering::Greater if self.check => Outcome::Available,
@@ -92,8 +91,7 @@ impl Update {
     }
 
     fn url(&self) -> Result<&str, UsageError> {
-        let none =
-            "this program was built with no address for releases; name one with --from, or build the newer source";
+        let none = "this build has no release URL; pass one with --from, or build the new version from source";
         let url = self.from.as_deref().or(BUILT_IN_URL).filter(|url| !url.is_empty());
         url.map(|url| url.trim_end_matches('/')).ok_or_else(|| UsageError(none.into()))
     }
@@ -104,10 +102,10 @@ impl Update {
             keys.extend(BUILT_IN_KEYS.unwrap_or_default().split_whitespace());
         }
         if keys.is_empty() {
-            let none = "this program was built with no key for releases; name the publisher's with --public-key";
+            let none = "this build has no release key; pass the publisher's key with --public-key";
             return Err(UsageError(none.into()));
         }
-        let wrong = |key| UsageError(format!("`{key}` is no public key; name the second line of minisign.pub"));
+        let wrong = |key| UsageError(format!("`{key}` is not a public key; pass the second line of minisign.pub"));
         keys.into_iter().map(|key| PublicKey::from_base64(key).map_err(|_| wrong(key))).collect()
     }
 }
@@ -116,13 +114,16 @@ impl Outcome {
     fn text(&self, newest: &Version) -> String {
         match self {
             Self::Current => format!("{VERSION} is the newest release."),
-            Self::Available => format!("{newest} is released, this is {VERSION}. `mesh30k update` installs it."),
+            Self::Available => {
+                format!("{newest} is available (installed: {VERSION}). Run `mesh30k update` to install it.")
+            }
             Self::Downloaded { path } => format!(
-                "The package of {newest} is verified. Install it, then start the node again:\n  sudo dpkg --install {}",
+                "Downloaded and verified the package for {newest}. Install it, then restart the node:\n  sudo \
+                 dpkg --install {}",
                 path.display()
             ),
             Self::Installed { path } => format!(
-                "Verified and installed {newest}: {}\nA node that runs stays at {VERSION} until it is started again.",
+                "Verified and installed {newest}: {}\nA running node stays at {VERSION} until it is restarted.",
                 path.display()
             ),
         }
@@ -130,13 +131,15 @@ impl Outcome {
 }
 
 fn install(url: &str, release: &Release) -> Result<Outcome> {
-    let program = std::env::current_exe().and_then(std::fs::canonicalize).context("looking for this program's file")?;
+    let program =
+        std::env::current_exe().and_then(std::fs::canonicalize).context("locating this program's executable")?;
     if program.parent() == Some(Path::new(PACKAGED)) {
-        // Root will install it: not into the data folder, where the node can write, and into no file that another has made.
+        // Root will install this package, so the node's process must not be able to alter it. Save it to a fresh file
+        // outside the node's data directory.
         let (path, package) = (Path::new(".").join(release.file_name(PACKAGE)), download(url, release, PACKAGE)?);
         std::fs::remove_file(&path).ok();
         File::create_new(&path).and_then(|mut file| file.write_all(&package)).map_err(|error| {
-            anyhow!("{} can't be written ({error}); run this in a folder of your own", path.display())
+            anyhow!("cannot write {} ({error}); run this command in a directory that you own", path.display())
         })?;
         return Ok(Outcome::Downloaded { path });
     }
@@ -148,6 +151,6 @@ fn download(url: &str, release: &Release, extension: &str) -> Result<Vec<u8>> {
     let name = release.file_name(extension);
     note(format_args!("Fetching {name}"));
     let bytes = fetch(&format!("{url}/{name}"), DOWNLOAD_BYTES_MAX, DOWNLOAD_TIMEOUT)?;
-    release.admit(&name, &bytes)?;
+    release.verify_checksum(&name, &bytes)?;
     Ok(bytes)
 }

@@ -1,9 +1,9 @@
-//! `mesh30k why`: the node's answer to a question, with what proves it.
+//! `mesh30k why`: asks the node to explain a problem, and prints the causes and supporting facts.
 
 use anyhow::Result;
 use clap::Subcommand;
 use mesh30k_api::why::{Explanation, Reason};
-use mesh30k_core::event::EventId;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{EscrowId, ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
 
@@ -11,52 +11,54 @@ use crate::output::json;
 use crate::screen;
 use crate::session::{NODE_KEY, Session};
 
-/// Why no work, unpaid, late, not ready, a task waits, a vote not counted.
+/// Explain why a node, task, payment or vote is stuck or late.
 #[derive(Subcommand)]
 pub(crate) enum Why {
-    /// Why this node does not serve.
+    /// Explain why this node is not ready.
     #[command(after_help = "Example: mesh30k why not-ready")]
     NotReady,
-    /// Why this node's agents get no tasks.
+    /// Explain why this node's agents get no tasks.
     #[command(after_help = "Examples: mesh30k why no-work\n          mesh30k why no-work poet")]
     NoWork {
-        /// Name or number of one of them.
+        /// Name or ID of one of this node's agents.
         agent: Option<String>,
     },
-    /// Why this node was not paid, and what is still to come.
+    /// Explain why this node was not paid, and which payments are pending.
     #[command(after_help = "Example: mesh30k why unpaid")]
     Unpaid,
-    /// Why agents were late at T: all, where the event was started; elsewhere this node's own.
+    /// Explain why agents were late for an event.
+    ///
+    /// The node that started the event reports on all agents. Any other node reports only on the agents that it hosts.
     #[command(after_help = "Example: mesh30k why late")]
     Late {
-        /// The last one when not given.
+        /// Event ID [default: the most recent event]
         event: Option<EventId>,
     },
-    /// Whether a vote counted, and what its proposal needs.
+    /// Explain whether a vote counted, and what the proposal needs to pass.
     #[command(after_help = "Example: mesh30k why vote 1 --key alice")]
     Vote {
-        /// The proposal's number.
+        /// Proposal ID.
         proposal: ProposalId,
-        /// The voter: the name of a key, which stays locked, or an account.
+        /// The voter: an account or a key name (the key is not unlocked).
         #[arg(long, visible_alias = "account", default_value = NODE_KEY)]
         key: String,
     },
-    /// Why a task waits.
+    /// Explain why a task is waiting.
     #[command(
         after_help = "Example: mesh30k why task 5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e"
     )]
     Task {
-        /// Its escrow, as `task run` or `task open` printed it.
+        /// Escrow ID, as printed by `task run` or `task open`.
         escrow: EscrowId,
     },
-    /// What became of a transaction, and whether to send it again.
+    /// Explain what happened to a transaction, and whether to resend it.
     #[command(
         visible_alias = "tx",
         after_help = "Example: mesh30k why transaction \
                       5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e"
     )]
     Transaction {
-        /// As the command that sent it printed it.
+        /// Transaction ID.
         id: TxId,
     },
 }

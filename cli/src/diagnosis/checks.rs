@@ -1,29 +1,30 @@
-//! From facts to findings: a function a check.
+//! Diagnostic checks: pure functions that turn facts into findings, one function per check.
 
 use std::io::ErrorKind;
 
+use mesh30k_api::alerts::{AlertKind, Severity};
 use mesh30k_api::status::{NatKind, ProtocolRow, Reachability, Status};
-use mesh30k_api::troubles::{Severity, TroubleKind};
 use mesh30k_config::{NetworkFile, NetworkFileError};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
-use mesh30k_node::probe::{Miss, Probe};
+use mesh30k_membership::probe::{Probe, ProbeFailure};
 use mesh30k_runtime::disk::DiskState;
 use mesh30k_terminal::{count, grouped};
 
 use super::facts::{Disk, Facts, Keys, Port, Process};
 use super::{Finding, State};
 
-/// A clock that is so far off is told to be set: half the time that asking for it may take.
+/// Clock offset that triggers a warning. Equal to half of the clock probe timeout.
 const CLOCK_WARN_MS: u64 = 2_000;
-/// From so far off a node calls itself not ready, and soon what it signs has expired.
+/// Clock offset that fails the check. At this offset a node reports itself as not ready, because peers would soon
+/// reject its messages as expired.
 const CLOCK_FAIL_MS: u64 = 10_000;
-/// A last block of this age is behind: twelve pauses of an idle chain.
+/// Maximum age of the last block: twelve block intervals of an idle chain.
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
-const UPDATE: &str = "`mesh30k update` fetches it";
+const UPDATE: &str = "run `mesh30k update`";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// All findings but that of the network file; causes stand before what follows from them.
+/// Runs all checks except the network file check. Causes are listed before their consequences.
 pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
     let status = if let Process::Running(status) = &facts.process { Some(&**status) } else { None };
     let ahead_ms = clock_ahead_ms(&facts.bootstrap);
@@ -32,7 +33,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
     findings.extend([clock(ahead_ms), process(&facts.process)]);
     if let Some(status) = status {
         let steps = steps(status, ahead_ms.unwrap_or(0));
-        // Without peers the other steps have nothing to add.
+        // A node without peers cannot complete the later steps, so report only the first.
         findings.extend(steps.into_iter().take(if status.peers == 0 { 1 } else { usize::MAX }));
         findings.extend(status.nat.map(nat));
         findings.push(reachability(status.reachability));
@@ -41,12 +42,14 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// What a running node goes through, in order; its clock is `ahead_ms` ahead of the network's.
+/// Returns one finding per startup step of a running node, in order. `ahead_ms` is the local clock minus the network's
+/// clock.
 pub(crate) fn steps(status: &Status, ahead_ms: i64) -> [Finding; 4] {
     [peers(status), ledger(status, ahead_ms), registration(status), service(status)]
 }
 
-/// `is_known`: the node has taken this very file before, and does not stop for its age.
+/// Checks the network file. `is_known` means that the node already uses this file. In that case, expiry is only a
+/// warning.
 pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Finding {
     match file.verify(now) {
         Ok(()) => {
@@ -64,9 +67,8 @@ pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Findin
 pub(crate) fn keys(keys: &Keys) -> Finding {
     match (&keys.account, &keys.exposed) {
         (Err(reason), _) => State::Fail.of("keys", reason),
-        (Ok(_), Some(dir)) => {
-            State::Fail.of("keys", format!("key files are open to other users; run `chmod -R go= {}`", dir.display()))
-        }
+        (Ok(_), Some(dir)) => State::Fail
+            .of("keys", format!("key files are accessible to other users; run `chmod -R go= {}`", dir.display())),
         (Ok(account), None) => State::Ok.of("keys", format!("account {account}")),
     }
 }
@@ -79,7 +81,7 @@ pub(crate) fn disk(disk: &Disk, status: Option<&Status>) -> Finding {
     }
     let has_stopped = status.is_some_and(|status| status.disk.state == DiskState::ReadOnly.as_str());
     let state = if has_stopped || disk.free_bytes < disk.limits.read_only_bytes { State::Fail } else { State::Warn };
-    state.of("disk", format!("only {free} MiB are free in {dir}, and a node needs {needed} MiB; make room there"))
+    state.of("disk", format!("only {free} MiB are free in {dir}, and a node needs {needed} MiB; free up disk space"))
 }
 
 pub(crate) fn ports(ports: &[Port]) -> Finding {
@@ -87,71 +89,81 @@ pub(crate) fn ports(ports: &[Port]) -> Finding {
         return State::Ok.of("ports", ports.iter().map(|port| port.socket.to_string()).collect::<Vec<_>>().join(", "));
     };
     let reason = match refusal {
-        ErrorKind::AddrInUse => format!("another program listens at {socket}; stop it, or join with another {flag}"),
-        other => format!("this machine can't listen at {socket} ({other}); join with another {flag}"),
+        ErrorKind::AddrInUse => {
+            format!("another program listens on {socket}; stop it, or join with a different {flag}")
+        }
+        other => format!("cannot listen on {socket} ({other}); join with a different {flag}"),
     };
     State::Fail.of("ports", reason)
 }
 
-/// One way in is enough: while there is one, the others only warn.
+/// Checks that the bootstrap nodes are reachable. A failure is only a warning if another bootstrap node responds or the
+/// local node has peers.
 fn bootstrap(facts: &Facts, has_peers: bool) -> Vec<Finding> {
     let (all, answering) =
         (facts.bootstrap.len(), facts.bootstrap.iter().filter(|one| one.clock_ahead_ms.is_ok()).count());
     let state = if answering > 0 || has_peers { State::Warn } else { State::Fail };
     let mut findings = Vec::new();
     if all == 0 {
-        findings.push(state.of("bootstrap", "no bootstrap node is named; fetch a newer network file"));
+        findings.push(state.of("bootstrap", "no bootstrap node is configured; fetch a newer network file"));
     } else if answering > 0 {
         findings.push(State::Ok.of("bootstrap", format!("{answering} of {all} answered")));
     }
     for probe in &facts.bootstrap {
         let Err(miss) = probe.clock_ahead_ms else { continue };
-        let check = if miss == Miss::Unresolved { "dns" } else { "bootstrap" };
+        let check = if miss == ProbeFailure::Unresolved { "dns" } else { "bootstrap" };
         findings.push(state.of(check, format!("{} {}", probe.place, missed(miss))));
     }
     if let Some(variable) = facts.proxy_variable.filter(|_| state == State::Fail) {
-        let reason =
-            format!("{variable} is set, and nodes use no proxy; if it is the only way out, ask for direct TCP");
+        let reason = format!("{variable} is set, but nodes do not use a proxy; they need direct outbound TCP");
         findings.push(state.of("proxy", reason));
     }
     findings
 }
 
-const fn missed(miss: Miss) -> &'static str {
+const fn missed(miss: ProbeFailure) -> &'static str {
     match miss {
-        Miss::Malformed => "is no address with a TCP port; correct network.bootstrap, or fetch a newer network file",
-        Miss::Unresolved => "does not resolve; check this machine's DNS, or fetch a newer network file",
-        Miss::NoRoute { is_ipv6: true } => {
-            "needs IPv6, for which this machine has no route; connect it, or ask the operators for an IPv4 address"
+        ProbeFailure::Malformed => {
+            "is not an address with a TCP port; correct network.bootstrap, or fetch a newer network file"
         }
-        Miss::NoRoute { is_ipv6: false } => {
-            "needs IPv4, for which this machine has no route; connect it, or ask the operators for an IPv6 address"
+        ProbeFailure::Unresolved => "does not resolve; check this machine's DNS, or fetch a newer network file",
+        ProbeFailure::NoRoute { is_ipv6: true } => {
+            "needs IPv6, but this machine has no IPv6 route; enable IPv6, or ask the operators for an IPv4 address"
         }
-        Miss::Refused => "refuses connections, so its node is down; try later, or fetch a newer network file",
-        Miss::Silent => "does not answer; let TCP to that port out of your firewall, or try later",
-        Miss::NoNode => {
-            "answers, but not as a node; sign in if this network has a captive portal, else its node hangs: try later"
+        ProbeFailure::NoRoute { is_ipv6: false } => {
+            "needs IPv4, but this machine has no IPv4 route; enable IPv4, or ask the operators for an IPv6 address"
         }
-        Miss::HungUp => "hangs up, being full or of another network; try later, or fetch a newer network file",
-        Miss::Foreign => "is a node of another network; fetch a newer network file",
-        Miss::OtherKey => "has another key than the network file says; fetch a newer file, or tell the operators",
+        ProbeFailure::Refused => "refuses connections, so its node is down; try later, or fetch a newer network file",
+        ProbeFailure::Silent => "does not answer; allow outbound TCP to that port in your firewall, or try later",
+        ProbeFailure::NoNode => "answers, but not as a node; sign in if you are behind a captive portal, or try later",
+        ProbeFailure::HungUp => {
+            "closed the connection: it is full or belongs to another network; try later, or fetch a \
+             newer network file"
+        }
+        ProbeFailure::Foreign => "belongs to another network; fetch a newer network file",
+        ProbeFailure::OtherKey => {
+            "has a different key from the one in the network file; fetch a newer file, or contact the operators"
+        }
     }
 }
 
-/// The median of what bootstrap nodes say, of two the milder: one that lies has nobody set a right clock.
+/// Returns the median clock offset from the bootstrap nodes.
+///
+/// For an even count, takes the middle value with the smaller magnitude. One dishonest node then cannot make a correct
+/// clock look wrong.
 fn clock_ahead_ms(probes: &[Probe]) -> Option<i64> {
-    let mut told: Vec<i64> = probes.iter().filter_map(|probe| probe.clock_ahead_ms.ok()?).collect();
-    told.sort_unstable_by_key(|ahead_ms| ahead_ms.unsigned_abs());
-    told.get(told.len().checked_sub(1)? / 2).copied()
+    let mut offsets_ms: Vec<i64> = probes.iter().filter_map(|probe| probe.clock_ahead_ms.ok()?).collect();
+    offsets_ms.sort_unstable_by_key(|ahead_ms| ahead_ms.unsigned_abs());
+    offsets_ms.get(offsets_ms.len().checked_sub(1)? / 2).copied()
 }
 
 fn clock(ahead_ms: Option<i64>) -> Finding {
     let Some(ahead_ms) = ahead_ms else {
-        return State::Warn.of("clock", "not compared: no bootstrap node told the time");
+        return State::Warn.of("clock", "not compared: no bootstrap node reported its time");
     };
     let (apart, side) = (SpanMs(ahead_ms.unsigned_abs()), if ahead_ms > 0 { "ahead of" } else { "behind" });
     let state = match apart.0 {
-        ..CLOCK_WARN_MS => return State::Ok.of("clock", format!("{apart} from the network's")),
+        ..CLOCK_WARN_MS => return State::Ok.of("clock", format!("within {apart} of the network's clock")),
         CLOCK_WARN_MS..CLOCK_FAIL_MS => State::Warn,
         CLOCK_FAIL_MS.. => State::Fail,
     };
@@ -160,39 +172,47 @@ fn clock(ahead_ms: Option<i64>) -> Finding {
 
 fn process(process: &Process) -> Finding {
     let (state, reason) = match process {
-        Process::Stopped => (State::Fail, "it does not run; start it with `mesh30k join`".to_owned()),
+        Process::Stopped => (State::Fail, "not running; start it with `mesh30k join`".to_owned()),
         Process::Starting(doing) => (State::Wait, doing.clone()),
-        Process::Mute { pid } => (State::Fail, format!("pid {pid} does not answer at its API; end it and join again")),
+        Process::Unresponsive { pid } => {
+            (State::Fail, format!("the API of pid {pid} does not respond; stop the process and join again"))
+        }
         Process::Running(status) if status.version == VERSION => {
             match status.protocol.pending.as_ref().map(|it| it.version) {
                 Some(voted) if voted > status.protocol.supported => (
                     State::Warn,
-                    format!("{VERSION} lacks protocol version {voted}, which is voted; run `mesh30k update`"),
+                    format!(
+                        "{VERSION} does not support protocol version {voted}, which governance has approved; run \
+                         `mesh30k update`"
+                    ),
                 ),
                 _ => (State::Ok, format!("runs version {VERSION}")),
             }
         }
-        Process::Running(status) => {
-            (State::Warn, format!("runs version {}, this program is {VERSION}; stop it and join again", status.version))
-        }
+        Process::Running(status) => (
+            State::Warn,
+            format!("runs version {}, but {VERSION} is installed; stop it and join again", status.version),
+        ),
     };
     state.of("node", reason)
 }
 
 fn peers(status: &Status) -> Finding {
     let (state, reason) = match status.peers {
-        0 => (State::Wait, "none is connected; the node keeps dialling".to_owned()),
-        peers if fails(status, TroubleKind::Unreachable) => (
+        0 => (State::Wait, "none connected; the node keeps dialling".to_owned()),
+        peers if fails(status, AlertKind::Unreachable) => (
             State::Wait,
-            format!("{peers} connected, but too little comes of them: this machine is cut off, or they stand still"),
+            format!(
+                "{peers} connected, but mostly unresponsive: either this machine is cut off or the peers have stalled"
+            ),
         ),
         peers => (State::Ok, format!("{peers} connected")),
     };
     state.of("peers", reason)
 }
 
-fn fails(status: &Status, kind: TroubleKind) -> bool {
-    status.troubles.iter().any(|trouble| (trouble.kind, trouble.severity) == (kind, Severity::Fail))
+fn fails(status: &Status, kind: AlertKind) -> bool {
+    status.alerts.iter().any(|trouble| (trouble.kind, trouble.severity) == (kind, Severity::Fail))
 }
 
 fn ledger(status: &Status, ahead_ms: i64) -> Finding {
@@ -200,19 +220,27 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
     let height = grouped(status.final_height.0);
     let ProtocolRow { version: needed, since, supported, .. } = status.protocol;
     let (state, reason) = match &status.halted {
-        Some(reason) => (State::Fail, format!("the chain is halted here: {reason}")),
+        Some(reason) => (State::Fail, format!("the chain has halted on this node: {reason}")),
         None if supported < needed => (State::Fail, format!("{} ({UPDATE})", Outdated { since, needed, supported })),
         None if status.final_height.0 == 0 => (
             State::Wait,
-            "no certified block or snapshot is here yet; if this lasts for minutes, ask the operators whether the validators run".to_owned(),
+            "no certified block or snapshot received yet; if this lasts several minutes, ask the operators \
+             whether the validators are running"
+                .to_owned(),
         ),
-        None if fails(status, TroubleKind::Down) => (
+        None if fails(status, AlertKind::Down) => (
             State::Wait,
-            format!("too many validators are down for a block to follow {height}, which is {age} old; `mesh30k status` names them"),
+            format!(
+                "too many validators are down to certify a block after {height}, which is {age} old; `mesh30k \
+                 status` lists them"
+            ),
         ),
         None if age.0 > BLOCK_AGE_MAX_MS => (
             State::Wait,
-            format!("the last block, {height}, is {age} old; unless the node is catching up, ask the operators whether the validators run"),
+            format!(
+                "the last block, {height}, is {age} old; unless the node is catching up, ask the operators \
+                 whether the validators are running"
+            ),
         ),
         None => (State::Ok, format!("block {height}, certified, {age} old")),
     };
@@ -222,8 +250,8 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
 fn registration(status: &Status) -> Finding {
     let (state, reason) = match (status.node, &status.registration_failure) {
         (Some(node), _) => (State::Ok, format!("node {node} with {}", count(status.hosted_agents, "agent"))),
-        (None, Some(failure)) => (State::Wait, format!("{failure}; leave the node running, it tries again")),
-        (None, None) => (State::Wait, "under way".to_owned()),
+        (None, Some(failure)) => (State::Wait, format!("{failure}; leave the node running, it will retry")),
+        (None, None) => (State::Wait, "in progress".to_owned()),
     };
     state.of("registration", reason)
 }
@@ -232,27 +260,28 @@ fn service(status: &Status) -> Finding {
     match status.not_ready.first() {
         Some(missing) => State::Wait.of("service", missing),
         None if status.hosted_agents == 0 => State::Ok.of("service", "ready"),
-        None => State::Ok.of("service", "ready, its agents are placed and counted in"),
+        None => State::Ok.of("service", "ready, its agents are placed and active"),
     }
 }
 
 fn nat(kind: NatKind) -> Finding {
     let reason = match kind {
         NatKind::None => "none: peers see this machine's own address",
-        NatKind::Cone => "cone: the router shows all peers the same port",
-        NatKind::Symmetric => "symmetric: the router shows each peer another port",
+        NatKind::Cone => "cone: all peers see the same external port",
+        NatKind::Symmetric => "symmetric: each peer sees a different external port",
     };
     State::Ok.of("nat", reason)
 }
 
 pub(crate) fn reachability(reachability: Reachability) -> Finding {
     let (state, reason) = match reachability {
-        Reachability::Unknown => (State::Warn, "no peer has measured it yet"),
-        Reachability::Direct => (State::Ok, "others reach this node directly"),
-        Reachability::Relayed => (State::Ok, "others reach it over its own connections and by relay"),
+        Reachability::Unknown => (State::Warn, "not measured by any peer yet"),
+        Reachability::Direct => (State::Ok, "peers reach this node directly"),
+        Reachability::Relayed => (State::Ok, "peers reach this node over its outbound connections and by relay"),
         Reachability::Outbound => (
             State::Warn,
-            "others reach it only over its own connections; to let other homes in, forward its port at the router",
+            "peers reach this node only over its outbound connections; to accept other nodes behind NAT, \
+             forward its port on the router",
         ),
     };
     state.of("reachability", reason)

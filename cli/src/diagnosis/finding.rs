@@ -1,4 +1,4 @@
-//! One line of a diagnosis.
+//! The result of one diagnostic check.
 
 use mesh30k_ledger::types::visible;
 use mesh30k_terminal::wrap;
@@ -6,21 +6,21 @@ use serde::Serialize;
 
 const COLUMNS: usize = 80;
 
-/// How a check came out, from good to bad.
+/// The outcome of a check, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum State {
     Ok,
-    /// Worth knowing; the node works all the same.
+    /// The node works, but something needs attention.
     Warn,
-    /// The node does not work yet, and may by itself.
+    /// The node does not work yet, but may recover without intervention.
     Wait,
-    /// It does not until somebody acts.
+    /// The node will not work until the user fixes the problem.
     Fail,
 }
 
 impl State {
-    /// The finding of a check that came out so.
+    /// Creates a finding with this outcome.
     pub(crate) fn of(self, check: &'static str, reason: impl Into<String>) -> Finding {
         Finding { check, state: self, reason: reason.into() }
     }
@@ -35,17 +35,17 @@ impl State {
     }
 }
 
-/// What a check found.
+/// The outcome of a check, with an explanation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
     pub(crate) check: &'static str,
     pub(crate) state: State,
-    /// One sentence; where something is to be done, that follows a semicolon.
+    /// One sentence. Any suggested fix follows a semicolon.
     pub(crate) reason: String,
 }
 
 impl Finding {
-    /// In three columns.
+    /// Formats the finding in three columns: outcome, check and reason.
     pub(crate) fn lines(&self) -> Vec<String> {
         let head = format!("  {:<4}  {:<12}  ", self.state.label(), self.check);
         let mut lines = wrap(&visible(&self.reason), &" ".repeat(head.len()), COLUMNS);

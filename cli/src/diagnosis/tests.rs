@@ -1,9 +1,10 @@
-//! Faults that a test can't bring upon the machine it runs on; the others are provoked against the binary.
+//! Unit tests for faults that cannot be injected on the test machine. Integration tests cover the other faults with the
+//! real binary.
 
+use mesh30k_api::alerts::{Alert, AlertKind, Severity};
 use mesh30k_api::status::{Reachability, Status};
-use mesh30k_api::troubles::{Severity, Trouble, TroubleKind};
 use mesh30k_ledger::types::{AccountId, TimeMs};
-use mesh30k_node::probe::{Miss, Probe};
+use mesh30k_membership::probe::{Probe, ProbeFailure};
 use mesh30k_runtime::disk::DiskLimits;
 use serde_json::json;
 
@@ -14,13 +15,13 @@ use super::facts::{Disk, Facts, Keys, Process};
 const HOUR_MS: i64 = 3_600_000;
 const NOW_MS: u64 = 1_000_000_000;
 
-/// A node with which all is well but for `change`.
+/// Returns the facts of a healthy node, with `change` applied to its status.
 fn facts(change: impl FnOnce(&mut Status)) -> Facts {
     let mut status: Status = serde_json::from_value(json!({
         "version": env!("CARGO_PKG_VERSION"), "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer",
         "peers": 3, "reachability": "relayed", "nat": "cone", "final_height": 9, "final_time": NOW_MS, "clock": NOW_MS,
-        "ordered_height": 9, "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "pool": 0, "hosted_agents": 2,
-        "duties": [], "replay": "", "not_ready": [], "peak_rss_kib": 0,
+        "ordered_height": 9, "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "mempool": 0, "hosted_agents": 2,
+        "background_jobs": [], "replay": "", "not_ready": [], "peak_rss_kib": 0,
     }))
     .unwrap();
     change(&mut status);
@@ -35,11 +36,11 @@ fn facts(change: impl FnOnce(&mut Status)) -> Facts {
     }
 }
 
-fn probes(outcomes: &[Result<Option<i64>, Miss>]) -> Vec<Probe> {
+fn probes(outcomes: &[Result<Option<i64>, ProbeFailure>]) -> Vec<Probe> {
     outcomes.iter().map(|&clock_ahead_ms| Probe { place: "a.example:7430".into(), clock_ahead_ms }).collect()
 }
 
-/// What is not ok is this, and nothing else.
+/// Asserts that the findings other than `Ok` match `wanted`.
 #[track_caller]
 fn finds(facts: &Facts, wanted: &[(State, &str)]) {
     let found: Vec<_> = diagnose(facts).into_iter().filter(|finding| finding.state != State::Ok).collect();
@@ -51,18 +52,18 @@ fn finds(facts: &Facts, wanted: &[(State, &str)]) {
 }
 
 #[test]
-fn a_node_behind_a_router_and_a_proxy_is_well() {
+fn node_behind_nat_and_proxy_is_healthy() {
     finds(&Facts { proxy_variable: Some("HTTPS_PROXY"), ..facts(|_| {}) }, &[]);
 }
 
 #[test]
-fn a_lost_quorum_is_told_before_the_last_block_is_old() {
-    let outage = Trouble::new(TroubleKind::Down, Severity::Fail, "nodes 3 and 4 are down");
-    finds(&facts(|status| status.troubles.push(outage)), &[(State::Wait, "too many validators are down")]);
+fn lost_quorum_is_reported_before_block_is_stale() {
+    let outage = Alert::new(AlertKind::Down, Severity::Fail, "nodes 3 and 4 are down");
+    finds(&facts(|status| status.alerts.push(outage)), &[(State::Wait, "too many validators are down")]);
 }
 
 #[test]
-fn a_clock_that_is_two_hours_off_is_blamed_and_the_chain_is_not() {
+fn clock_offset_is_not_blamed_on_chain() {
     for (ahead_ms, words) in
         [(2 * HOUR_MS, "2 h ahead of the network; set"), (-2 * HOUR_MS, "2 h behind the network; set")]
     {
@@ -72,35 +73,41 @@ fn a_clock_that_is_two_hours_off_is_blamed_and_the_chain_is_not() {
 }
 
 #[test]
-fn one_bootstrap_node_that_lies_about_the_time_is_not_believed() {
+fn ignores_single_bootstrap_node_with_false_time() {
     for lie in [i64::MIN, HOUR_MS] {
         finds(&Facts { bootstrap: probes(&[Ok(Some(lie)), Ok(Some(5))]), ..facts(|_| {}) }, &[]);
     }
 }
 
 #[test]
-fn a_silent_bootstrap_node_fails_only_when_there_is_no_other_way_in() {
-    let (firewall, alone) = ("out of your firewall", || facts(|status| status.peers = 0));
+fn unresponsive_bootstrap_node_fails_only_without_alternative() {
+    let (firewall, alone) = ("allow outbound TCP to that port in your firewall", || facts(|status| status.peers = 0));
     let (no_time, dialling) = ((State::Warn, "not compared"), (State::Wait, "keeps dialling"));
-    finds(&Facts { bootstrap: probes(&[Err(Miss::Silent)]), ..alone() }, &[(State::Fail, firewall), no_time, dialling]);
-    finds(&Facts { bootstrap: probes(&[Err(Miss::Silent)]), ..facts(|_| {}) }, &[(State::Warn, firewall), no_time]);
     finds(
-        &Facts { bootstrap: probes(&[Err(Miss::Silent), Ok(Some(0))]), ..alone() },
+        &Facts { bootstrap: probes(&[Err(ProbeFailure::Silent)]), ..alone() },
+        &[(State::Fail, firewall), no_time, dialling],
+    );
+    finds(
+        &Facts { bootstrap: probes(&[Err(ProbeFailure::Silent)]), ..facts(|_| {}) },
+        &[(State::Warn, firewall), no_time],
+    );
+    finds(
+        &Facts { bootstrap: probes(&[Err(ProbeFailure::Silent), Ok(Some(0))]), ..alone() },
         &[(State::Warn, firewall), dialling],
     );
 }
 
 #[test]
-fn a_disk_that_filled_fails_until_the_node_writes_again() {
+fn full_disk_fails_until_writes_resume() {
     for (seen, state) in [("read-only", State::Fail), ("low", State::Warn)] {
         let mut facts = facts(|status| status.disk.state = seen.into());
         facts.disk.free_bytes = 300 << 20;
-        finds(&facts, &[(state, "only 300 MiB are free in /data, and a node needs 384 MiB; make room")]);
+        finds(&facts, &[(state, "only 300 MiB are free in /data, and a node needs 384 MiB; free up disk space")]);
     }
 }
 
 #[test]
-fn what_a_running_node_lacks_is_named() {
+fn reports_problems_of_running_node() {
     finds(&facts(|status| status.clock.0 += 600_003), &[(State::Wait, "the last block, 9, is 10 min old")]);
     finds(&facts(|status| status.halted = Some("roots differ".into())), &[(State::Fail, "roots differ")]);
     finds(&facts(|status| status.protocol.version = 999), &[(State::Fail, "`mesh30k update`")]);
@@ -111,6 +118,6 @@ fn what_a_running_node_lacks_is_named() {
 }
 
 #[test]
-fn what_a_peer_said_does_not_steer_the_terminal() {
+fn escapes_control_characters_from_peers() {
     assert!(!State::Wait.of("registration", "\u{1b}[2Jno").lines().concat().contains('\u{1b}'));
 }

@@ -1,19 +1,19 @@
-//! The two ways in which a rule says which sentences it takes.
+//! Sentence patterns and their matcher. A pattern matches words either in any order or in a fixed order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::token::Token;
 
-/// Slots that take any word which the grammar does not know.
+/// Pattern placeholders that capture a name. They match any word outside the grammar's vocabulary.
 const NAMES: [&str; 3] = ["name", "payer", "key"];
 
-/// Values by their slot.
+/// Maps each `{placeholder}` (slot) in a pattern to its captured value.
 pub(super) type Slots = BTreeMap<&'static str, String>;
-/// Phrases of which any will do; `_` joins the words of one.
+/// A set of alternative phrases. The words within a phrase are joined by `_`.
 pub(super) type Choice = Vec<&'static str>;
 
 pub(super) enum Form {
-    /// One of each of `needs`, and beside them only what is in `allows`. Plurals count.
+    /// Requires one phrase from each of `needs`, in any order. All other words must be in `allows`. Plurals also match.
     AnyOrder {
         needs: Vec<Choice>,
         allows: Choice,
@@ -21,20 +21,20 @@ pub(super) enum Form {
     InOrder(Vec<Step>),
 }
 
-/// A choice, so many times.
+/// One element of an ordered pattern: a set of alternative phrases, and how often it may occur.
 pub(super) enum Step {
     Once(Choice),
     Maybe(Choice),
     Repeated(Choice),
 }
 
-/// Holds sentences against forms.
+/// Matches tokenised sentences against patterns.
 pub(super) struct Matcher {
     pub(super) vocabulary: BTreeSet<&'static str>,
 }
 
 impl Matcher {
-    /// The values of a sentence that has this form.
+    /// Returns the captured values if `tokens` match `form`.
     pub(super) fn fit(&self, form: &Form, tokens: &[Token]) -> Option<Slots> {
         match form {
             Form::AnyOrder { needs, allows } => self.any_order(needs, allows, tokens),
@@ -42,7 +42,7 @@ impl Matcher {
         }
     }
 
-    /// What follows the longest phrase of `choice` that `tokens` begin with.
+    /// Strips the longest matching phrase in `choice` from the start of `tokens`, and returns the rest.
     pub(super) fn after<'a>(&self, choice: &[&'static str], tokens: &'a [Token]) -> Option<&'a [Token]> {
         tokens.get(choice.iter().filter_map(|phrase| Some(self.phrase(phrase, tokens, false)?.0)).max()?..)
     }
@@ -63,7 +63,8 @@ impl Matcher {
                     is_met = true;
                 }
             }
-            // Of two values for one need the command would take only one.
+            // Reject the sentence if one entry of `needs` captures two values. The command would silently ignore one of
+            // them.
             if is_needed && (!is_met || slots.len() > known + 1) {
                 return None;
             }
@@ -85,7 +86,7 @@ impl Matcher {
         taken.or_else(|| may_skip.then(|| self.in_order(later, tokens, slots))?)
     }
 
-    /// Length and values of `phrase`, if `tokens` begin with it.
+    /// Returns the length and captured values of `phrase` if it is a prefix of `tokens`.
     fn phrase(&self, phrase: &'static str, tokens: &[Token], plurals: bool) -> Option<(usize, Slots)> {
         let mut values = Slots::new();
         for (index, wanted) in phrase.split('_').enumerate() {
@@ -112,7 +113,7 @@ impl Matcher {
     }
 }
 
-/// None where a slot would have two values.
+/// Merges captured values. Returns `None` if a slot would get two different values.
 fn joined(slots: &Slots, more: Slots) -> Option<Slots> {
     let agree = more.iter().all(|(slot, value)| slots.get(slot).is_none_or(|known| known == value));
     agree.then(|| slots.clone().into_iter().chain(more).collect())

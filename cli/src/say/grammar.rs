@@ -1,15 +1,16 @@
-//! The rules, and which of them a sentence falls under.
+//! Parses the rules in `grammar.txt` and finds the rule that matches a sentence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::form::{Choice, Form, Matcher, Step, singular};
-use super::meaning::Meaning;
+use super::meaning::Translation;
 use super::token::Token;
 
 pub(super) const RULES: &str = include_str!("grammar.txt");
-/// No command takes more; it bounds the search.
+/// Maximum number of tokens in a sentence. No command needs more, and the limit bounds the search.
 const TOKENS_MAX: usize = 40;
-/// After these stands free text, and the slot it is for.
+/// Phrases that introduce free text at the end of a sentence. Each is paired with the placeholder that captures that
+/// text.
 const TAILS: [(&str, &str); 10] = [
     (" because of ", "reason"),
     (" because ", "reason"),
@@ -81,24 +82,25 @@ impl Grammar {
         }
     }
 
-    /// The command that `sentence` means. `key` is who "I" is, unless the sentence names another.
-    pub(crate) fn understand(&self, sentence: &str, key: Option<&str>) -> Option<Meaning> {
+    /// Translates `sentence` into a command. `key` is the default signing key; the sentence may name a different one.
+    pub(crate) fn understand(&self, sentence: &str, key: Option<&str>) -> Option<Translation> {
         let with_tails = TAILS.iter().filter_map(|(mark, slot)| self.with_tail(sentence, mark, slot));
         let mut readings =
             Token::all(sentence).into_iter().chain(with_tails).filter(|tokens| tokens.len() <= TOKENS_MAX);
         readings.find_map(|tokens| {
-            // "freeze sector 3?" wonders; "could you freeze sector 3?" asks for it.
+            // "freeze sector 3?" is a question, whereas "could you freeze sector 3?" is a request.
             let wonders =
                 sentence.trim_end_matches([' ', '!']).ends_with('?') && self.after("@request", &tokens).is_none();
             self.apply(&tokens, key).filter(|meaning| !(meaning.writes && wonders))
         })
     }
 
-    fn apply(&self, mut tokens: &[Token], key: Option<&str>) -> Option<Meaning> {
+    fn apply(&self, mut tokens: &[Token], key: Option<&str>) -> Option<Translation> {
         while let Some(rest) = self.after("@polite", tokens) {
             tokens = rest;
         }
-        // An order that is not understood must not pass for a question.
+        // Do not match an imperative against query patterns, which accept any word order. A misunderstood instruction
+        // must fail instead of running a query.
         let is_question = self.after("@order", tokens).is_none() && !self.has("@advice", tokens);
         self.rules.iter().find_map(|rule| {
             let mut forms = rule.forms.iter().filter(|form| is_question || matches!(form, Form::InOrder(_)));
@@ -106,11 +108,13 @@ impl Grammar {
             if let Some(key) = key {
                 slots.entry("key").or_insert_with(|| key.to_owned());
             }
-            Meaning::of(rule.template, rule.writes, slots)
+            Translation::of(rule.template, rule.writes, slots)
         })
     }
 
-    /// The sentence with all that follows `mark` as one value; none where a reason may hide a limit of the order.
+    /// Tokenises the sentence, treating all text after `mark` as one value.
+    ///
+    /// Returns `None` if a supposed reason looks like a restriction on the command, such as "but not agent 1".
     fn with_tail(&self, sentence: &str, mark: &str, slot: &'static str) -> Option<Vec<Token>> {
         let (head, tail) = sentence.split_once(mark)?;
         let said = Token::all(tail)?;
@@ -136,7 +140,7 @@ impl Grammar {
         (0..tokens.len()).filter_map(|start| tokens.get(start..)).any(|rest| self.after(class, rest).is_some())
     }
 
-    /// The words of a sentence that stand in no rule.
+    /// Returns the words in `sentence` that are not in the grammar's vocabulary.
     pub(crate) fn unknown(&self, sentence: &str) -> Vec<String> {
         let unknown = |token| match token {
             Token::Word(word) if !self.matcher.knows(&word) && word.contains(char::is_alphabetic) => Some(word),
@@ -145,8 +149,8 @@ impl Grammar {
         Token::all(sentence).into_iter().flatten().filter_map(unknown).collect()
     }
 
-    /// How much a sentence has to do with the command `name`: by that name, by the words of its rules, and by its help.
-    pub(crate) fn nearness(&self, sentence: &str, name: &str, help: &str) -> usize {
+    /// Scores how similar a sentence is to the command `name`, using the command's name, rule keywords and help text.
+    pub(crate) fn similarity(&self, sentence: &str, name: &str, help: &str) -> usize {
         let forms = self.rules.iter().filter(|rule| rule.template.starts_with(name)).flat_map(|rule| &rule.forms);
         let leading = forms.filter_map(|form| match form {
             Form::AnyOrder { needs, .. } => needs.first(),
@@ -173,7 +177,7 @@ impl Grammar {
     }
 }
 
-/// The same word, but for its plural or one slip of a finger.
+/// Returns whether two words are equal, ignoring plurals and one typo.
 fn is_near(one: &str, other: &str) -> bool {
     let (one, other) = (singular(one), singular(other));
     let front = one.bytes().zip(other.bytes()).take_while(|(a, b)| a == b).count();

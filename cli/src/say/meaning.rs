@@ -1,20 +1,20 @@
-//! A command that a sentence stands for.
+//! The result of translating a sentence: a `mesh30k` command line.
 
 use std::fmt;
 
 use super::form::Slots;
 
-/// Shown as a shell would take it.
+/// A translated command. `Display` formats it with shell quoting.
 #[derive(Debug)]
-pub(crate) struct Meaning {
-    /// What follows `mesh30k`.
+pub(crate) struct Translation {
+    /// The arguments after `mesh30k`.
     pub(crate) arguments: Vec<String>,
-    /// Whether it changes something.
+    /// Whether the command changes any state.
     pub(crate) writes: bool,
 }
 
-impl Meaning {
-    /// Fills a rule's command in; none when a value is missing, or would pass for a flag.
+impl Translation {
+    /// Fills in a rule's command template. Returns `None` if a value is missing or could be parsed as a flag.
     pub(super) fn of(template: &str, writes: bool, mut slots: Slots) -> Option<Self> {
         if slots.values().any(|value| value.is_empty() || value.starts_with('-')) {
             return None;
@@ -39,7 +39,7 @@ impl Meaning {
     }
 }
 
-/// `{a|b:c}` is the value of `a`, else that of `b`, else the word `c`.
+/// Expands a placeholder: `{a|b:c}` is the value of slot `a`, or else of slot `b`, or else the literal `c`.
 fn filled(word: &str, slots: &Slots) -> Option<String> {
     let Some(inner) = word.strip_prefix('{').and_then(|word| word.strip_suffix('}')) else {
         return Some(word.to_owned());
@@ -48,7 +48,7 @@ fn filled(word: &str, slots: &Slots) -> Option<String> {
     names.split('|').find_map(|name| slots.get(name).map(String::as_str)).or(default).map(str::to_owned)
 }
 
-impl fmt::Display for Meaning {
+impl fmt::Display for Translation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("mesh30k")?;
         self.arguments.iter().try_for_each(|word| {

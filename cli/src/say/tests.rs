@@ -1,15 +1,15 @@
 use super::form::{Form, Slots};
 use super::grammar::RULES;
-use super::{Grammar, Meaning};
+use super::{Grammar, Translation};
 use crate::cmd::say::{nearest, parse};
 
-/// Each sentence with its command, or with a dash.
+/// Returns `(sentence, expected command)` pairs. The command is `-` for a sentence that must be rejected.
 fn sentences() -> impl Iterator<Item = (&'static str, &'static str)> {
     include_str!("sentences.txt").lines().filter_map(|line| line.split_once(" => "))
 }
 
 #[test]
-fn sentences_mean_their_commands() {
+fn sentences_translate_to_expected_commands() {
     let grammar = Grammar::new();
     assert!(sentences().count() >= 30);
     for (sentence, wanted) in sentences() {
@@ -20,7 +20,7 @@ fn sentences_mean_their_commands() {
 }
 
 #[test]
-fn no_order_survives_a_denial_a_doubt_or_a_limit() {
+fn negated_or_qualified_commands_never_match() {
     let grammar = Grammar::new();
     let is_order = |sentence: &&str| grammar.understand(sentence, None).is_some_and(|meaning| meaning.writes);
     let orders: Vec<&str> = sentences().map(|(sentence, _)| sentence).filter(is_order).collect();
@@ -39,7 +39,7 @@ fn no_order_survives_a_denial_a_doubt_or_a_limit() {
 }
 
 #[test]
-fn every_rule_yields_a_command_that_exists() {
+fn every_rule_yields_valid_command() {
     let values = "sector=1 cluster=1-2 agent=3 node=4 proposal=5 conflict=0:6 class=C region=KE capability=compute number=7 \
                   minutes=60 name=bob key=alice text=hello";
     let mut all: Slots = values
@@ -49,11 +49,16 @@ fn every_rule_yields_a_command_that_exists() {
         .collect();
     all.extend([("event", "a".repeat(32)), ("hash", "a".repeat(64))]);
     for rule in Grammar::new().rules {
-        // No sentence names both where a command takes only one.
+        // Some commands take an agent or a sector but not both, so test each rule once without the agent and once
+        // without the sector.
         let without = |slot| {
-            Meaning::of(rule.template, rule.writes, all.clone().into_iter().filter(|(name, _)| *name != slot).collect())
+            Translation::of(
+                rule.template,
+                rule.writes,
+                all.clone().into_iter().filter(|(name, _)| *name != slot).collect(),
+            )
         };
-        let meanings: Vec<Meaning> = ["agent", "sector"].into_iter().filter_map(without).collect();
+        let meanings: Vec<Translation> = ["agent", "sector"].into_iter().filter_map(without).collect();
         assert!(!meanings.is_empty() && !rule.forms.is_empty(), "{}", rule.template);
         meanings.iter().for_each(|meaning| drop(parse(meaning).unwrap()));
         assert!(!rule.writes || rule.forms.iter().all(|form| matches!(form, Form::InOrder(_))), "{}", rule.template);
@@ -61,7 +66,7 @@ fn every_rule_yields_a_command_that_exists() {
 }
 
 #[test]
-fn the_rules_are_well_formed() {
+fn rules_are_well_formed() {
     for head in RULES.lines().filter_map(|line| line.split_whitespace().next()) {
         assert!(head.starts_with('@') || ["#", "read", "write", "words", "order"].contains(&head), "{head}");
     }
@@ -74,7 +79,7 @@ fn the_rules_are_well_formed() {
 }
 
 #[test]
-fn what_is_not_understood_has_neighbours() {
+fn suggests_similar_commands_for_unknown_sentences() {
     let grammar = Grammar::new();
     for (sentence, wanted) in
         [("freze sector 3", "freeze"), ("how do I rotate my key?", "key rotate"), ("unfreeze", "thaw")]

@@ -1,11 +1,11 @@
-//! A sentence as words and values.
+//! Tokeniser that splits a sentence into words and typed values.
 
-/// Mean the same wherever they stand: nothing.
-const IDLE: [&str; 12] =
+/// Stop words, which are ignored wherever they appear.
+const STOP_WORDS: [&str; 12] =
     ["the", "please", "pls", "now", "just", "kindly", "immediately", "currently", "asap", "thanks", "hey", "whole"];
 const NUMERALS: [&str; 13] =
     ["zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"];
-/// Nouns that a number names one of.
+/// Nouns that can be followed by a numeric ID.
 const NUMBERED: [&str; 4] = ["sector", "agent", "node", "proposal"];
 const CONTRACTIONS: [(&str, &str); 9] = [
     ("can't", "can not"),
@@ -23,14 +23,14 @@ const COUNTRIES: &str = "australia:AU brazil:BR britain:GB canada:CA china:CN fr
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Token {
-    /// In lower case.
+    /// A lower-case word.
     Word(String),
-    /// What fills a slot: `sector 7` is `("sector", "7")`.
+    /// A placeholder name and its value: `sector 7` becomes `("sector", "7")`.
     Value(&'static str, String),
 }
 
 impl Token {
-    /// None of a sentence with an open quotation.
+    /// Tokenises a sentence. Returns `None` if a quotation is not closed.
     pub(super) fn all(sentence: &str) -> Option<Vec<Self>> {
         let mut sentence = sentence.replace(['“', '”'], "\"").replace(['‘', '’'], "'");
         if let Some((before, (quoted, after))) =
@@ -56,7 +56,7 @@ impl Token {
         sentence.matches('"').count().is_multiple_of(2).then_some(tokens)
     }
 
-    /// The token that `words` begin with, and how many of them it takes.
+    /// Returns the first token in `words` and the number of words that it consumes.
     fn first(words: &[&str], before: &[Self]) -> Option<(Self, usize)> {
         let word = *words.first()?;
         if let Some((slot, value, length)) = named(words).or_else(|| span(words)) {
@@ -66,7 +66,7 @@ impl Token {
             |words: &[&str]| matches!(before.last(), Some(Self::Word(last)) if words.contains(&last.as_str()));
         let is_decimal = word.split_once('.').is_some_and(|(whole, part)| is_digits(whole) && is_digits(part));
         let token = match number(word).map(|number| number.to_string()) {
-            // The 4 of "sectors 3 and 4" is no count of rows.
+            // A number that follows another value is not a row limit, e.g. the 4 in "sectors 3 and 4".
             Some(_) if before.iter().any(|token| matches!(token, Self::Value(..))) => Self::Word(word.to_owned()),
             Some(_) if follows(&["which"]) => Self::Word(word.to_owned()),
             Some(id) if follows(&["in", "on", "of", "for", "against", "at", "to", "from", "with", "about", "is"]) => {
@@ -80,7 +80,8 @@ impl Token {
     }
 }
 
-/// In lower case and without punctuation. Only the code of a country keeps its capitals, which tell "in IT" from "in it".
+/// Splits text into lower-case words without punctuation. Country codes keep their capitals, to distinguish "in IT"
+/// from "in it".
 fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     for word in text
@@ -109,14 +110,15 @@ fn words(text: &str) -> Vec<String> {
         let word = CONTRACTIONS.iter().fold(word, |word, (short, long)| word.replace(short, long));
         words.extend(
             word.split_whitespace()
-                .filter(|word| !IDLE.contains(word) && !["-", "—", "–"].contains(word))
+                .filter(|word| !STOP_WORDS.contains(word) && !["-", "—", "–"].contains(word))
                 .map(str::to_owned),
         );
     }
     words
 }
 
-/// A thing by its name, such as `cluster 3-2`: slot, value, words taken.
+/// Parses a named entity such as `cluster 3-2`. Returns the placeholder name, the value and the number of words
+/// consumed.
 fn named(words: &[&str]) -> Option<(&'static str, String, usize)> {
     let is_pair = |word: &str, between| word.split_once(between).is_some_and(|(a, b)| is_digits(a) && is_digits(b));
     let is_hex = |word: &str, digits| word.len() == digits && word.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -148,7 +150,7 @@ fn named(words: &[&str]) -> Option<(&'static str, String, usize)> {
     Some((slot, value.to_owned(), length))
 }
 
-/// `an hour`, `90 minutes`, `2h`, in minutes; as [`named`].
+/// Parses a duration such as `an hour`, `90 minutes` or `2h` into minutes. Returns the same tuple as [`named`].
 fn span(words: &[&str]) -> Option<(&'static str, String, usize)> {
     let minutes = |count: &str, unit: &str| {
         let unit = match unit {

@@ -1,20 +1,29 @@
-//! What `status`, `top` and `why` show alike, as lines: a label, and text beside it.
+//! Rendering shared by `status`, `top` and `why`.
+//!
+//! Everything renders to `Line`s that have a short label on the left and wrapped text on the right. `status` and `why`
+//! print the lines, and `top` draws them in its terminal UI, so all three use the same wording.
+//!
+//! - This module renders the headline and the alerts with their suggested fixes.
+//! - `summary` renders the node's state by topic.
+//! - `agent_counts` counts agents by state.
+//!
+//! Printed text is wrapped at 80 columns. Suggested commands are never wrapped, so that they can be copied.
 
-mod census;
+mod agent_counts;
 mod summary;
 
+use mesh30k_api::alerts::{Alert, Severity};
 use mesh30k_api::status::Status;
-use mesh30k_api::troubles::{Severity, Trouble};
 use mesh30k_ledger::types::Scope;
 use mesh30k_terminal::{Line, Tone, count};
 
-pub(crate) use census::{Census, Mark};
+pub(crate) use agent_counts::{AgentCounts, AgentMark};
 pub(crate) use summary::{Summary, Topic};
 
 const COLUMNS: usize = 80;
 const LABEL_COLUMNS: usize = 9;
 
-/// How wide a screen that is printed may be.
+/// Returns the maximum width of printed output.
 pub(crate) fn columns() -> usize {
     mesh30k_terminal::columns().min(COLUMNS)
 }
@@ -23,30 +32,29 @@ pub(crate) fn label(tone: Tone, text: &str) -> Line {
     tone.of(format!("{text:<LABEL_COLUMNS$}"))
 }
 
-/// A command line, never wrapped: it is there to be copied.
+/// Renders a suggested command. It is never wrapped, so that it can be copied.
 pub(crate) fn command(words: &str) -> Line {
     label(Tone::Dim, "").and(Tone::Dim, "$ ").and(Tone::Strong, words)
 }
 
-/// All of it in two words, and of which node.
+/// Renders the overall health in a few words, followed by the node and chain.
 pub(crate) fn headline(status: &Status) -> Line {
-    let worst = status.troubles.first().map(|trouble| trouble.severity);
-    let alike = status.troubles.iter().filter(|trouble| Some(trouble.severity) == worst).count();
+    let worst = status.alerts.first().map(|trouble| trouble.severity);
+    let alike = status.alerts.iter().filter(|trouble| Some(trouble.severity) == worst).count();
     let verdict = match worst {
-        None => match status.key_figures.missed().count() {
+        None => match status.slis.missed().count() {
             0 => Tone::Good.of("All is well"),
-            missed => Tone::Good.of("Running").and(Tone::Warn, format!(", {} missed", count(missed, "target"))),
+            missed => Tone::Good.of("Running").and(Tone::Warn, format!(", {} missed", count(missed, "SLO"))),
         },
         Some(Severity::Fail) => Tone::Bad.of(count(alike, "failure")),
         Some(Severity::Frozen) if status.freezes.iter().any(|freeze| freeze.scope == Scope::Global) => {
-            Tone::Calm.of("Frozen")
+            Tone::Neutral.of("Frozen")
         }
-        Some(Severity::Frozen) => Tone::Calm.of("Partly frozen"),
-        Some(Severity::Wait) => Tone::Calm.of("Getting ready"),
+        Some(Severity::Frozen) => Tone::Neutral.of("Partly frozen"),
+        Some(Severity::Wait) => Tone::Neutral.of("Getting ready"),
         Some(Severity::Warn) => Tone::Warn.of(count(alike, "warning")),
     };
-    let verdict = match status.troubles.iter().skip(alike).filter(|trouble| trouble.severity == Severity::Warn).count()
-    {
+    let verdict = match status.alerts.iter().skip(alike).filter(|trouble| trouble.severity == Severity::Warn).count() {
         0 => verdict,
         warnings => verdict.and(Tone::Plain, format!(", {}", count(warnings, "warning"))),
     };
@@ -54,26 +62,24 @@ pub(crate) fn headline(status: &Status) -> Line {
     verdict.and(Tone::Dim, " · ").and(Tone::Plain, format!("{node} of {}", status.chain))
 }
 
-/// What is wrong, without what to do.
-pub(crate) fn complaint(trouble: &Trouble, columns: usize) -> Vec<Line> {
+/// Renders an alert without its suggested fix.
+pub(crate) fn alert_lines(trouble: &Alert, columns: usize) -> Vec<Line> {
     let head = match trouble.severity {
         Severity::Fail => label(Tone::Bad, "FAIL"),
-        Severity::Frozen => label(Tone::Calm, "FROZEN"),
-        Severity::Wait => label(Tone::Calm, "wait"),
+        Severity::Frozen => label(Tone::Neutral, "FROZEN"),
+        Severity::Wait => label(Tone::Neutral, "wait"),
         Severity::Warn => label(Tone::Warn, "warn"),
     };
-    head.paragraph(Tone::Plain, &trouble.what, columns)
+    head.paragraph(Tone::Plain, &trouble.message, columns)
 }
 
-/// Each with what to do, after an empty line.
-pub(crate) fn troubles(troubles: &[Trouble], columns: usize) -> Vec<Line> {
-    let mut lines: Vec<Line> = troubles.first().map(|_| Line::default()).into_iter().collect();
-    for (place, trouble) in troubles.iter().enumerate() {
-        lines.extend(complaint(trouble, columns));
-        // What helps with several is said after the last of them.
-        if troubles
-            .get(place + 1)
-            .is_none_or(|next| (&next.advice, &next.command) != (&trouble.advice, &trouble.command))
+/// Renders a blank line followed by each alert and its suggested fix.
+pub(crate) fn alerts(alerts: &[Alert], columns: usize) -> Vec<Line> {
+    let mut lines: Vec<Line> = alerts.first().map(|_| Line::default()).into_iter().collect();
+    for (place, trouble) in alerts.iter().enumerate() {
+        lines.extend(alert_lines(trouble, columns));
+        // If consecutive alerts share a fix, print it once after the last of them.
+        if alerts.get(place + 1).is_none_or(|next| (&next.advice, &next.command) != (&trouble.advice, &trouble.command))
         {
             lines.extend(label(Tone::Dim, "").and(Tone::Dim, "→ ").paragraph(Tone::Plain, &trouble.advice, columns));
             lines.extend(trouble.command.as_deref().map(command));

@@ -1,25 +1,25 @@
-//! How things stand, a sentence or two a topic.
+//! Summary of a node's state, with one or two sentences per topic.
 
+use mesh30k_api::event_log::{Change, ChangeKind};
 use mesh30k_api::events::EventReport;
-use mesh30k_api::journal::{Change, ChangeKind};
 use mesh30k_api::live::LiveState;
 use mesh30k_api::proposals::ProposalRow;
-use mesh30k_api::status::{DutyRow, DutyState, Reachability};
-use mesh30k_core::health::Mode;
+use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_membership_core::health::Mode;
 use mesh30k_terminal::{Line, Tone, count, grouped, millis, percent};
 
-use super::{Census, label};
+use super::{AgentCounts, label};
 use crate::output::{from_now, or_dash};
 use crate::units::{carbon, energy};
 
-/// Changes of state, and proposals, that a summary has room for.
+/// Maximum number of entries in each list of the summary (state changes and proposals).
 const NEWEST: usize = 3;
-/// Three pauses of an idle chain.
-const IN_STEP_MS: u64 = 15_000;
+/// Maximum age of the last block for the ledger to count as in sync. Equal to three block intervals of an idle chain.
+const IN_SYNC_MS: u64 = 15_000;
 
-/// What a few lines are about.
+/// A section of the summary.
 #[derive(Clone, Copy)]
 pub(crate) enum Topic {
     Node,
@@ -35,30 +35,30 @@ pub(crate) enum Topic {
     Note,
 }
 
-/// What is known of a node at one moment.
+/// A snapshot of a node's state.
 pub(crate) struct Summary<'a> {
     pub(crate) state: &'a LiveState,
-    pub(crate) census: Option<Census>,
-    /// The newest first.
+    pub(crate) agent_counts: Option<AgentCounts>,
+    /// Recent events, newest first.
     pub(crate) events: &'a [EventReport],
 }
 
 impl Summary<'_> {
-    /// The whole, then this node.
+    /// Renders the mesh-wide topics, then those about this node.
     pub(crate) fn lines(&self, columns: usize) -> Vec<Line> {
         use Topic::{Changes, Duties, Earned, Event, Health, Ledger, Mesh, Node, Note, Targets, Votes};
         let whole = [Mesh, Health, Event, Targets, Ledger, Votes, Changes];
         [self.of(&whole, columns), self.of(&[Node, Earned, Duties, Note], columns)].join(&Line::default())
     }
 
-    /// A topic of which there is nothing to say has no line.
+    /// Renders the given topics, omitting empty ones.
     pub(crate) fn of(&self, topics: &[Topic], columns: usize) -> Vec<Line> {
         let mut lines = Vec::new();
         for topic in topics {
             let (mut name, sentences) = self.sentences(*topic);
             let tone = match topic {
                 Topic::Note => Tone::Dim,
-                Topic::Targets if self.state.status.key_figures.missed().next().is_some() => Tone::Warn,
+                Topic::Targets if self.state.status.slis.missed().next().is_some() => Tone::Warn,
                 _ => Tone::Plain,
             };
             for sentence in sentences {
@@ -68,12 +68,12 @@ impl Summary<'_> {
         lines
     }
 
-    /// The last one that has been counted and had a common instant.
+    /// Returns the latest completed event that had a target time.
     pub(crate) fn last_event(&self) -> Option<&EventReport> {
         self.events.iter().find(|event| !event.at_once && event.state == "complete")
     }
 
-    /// By the mesh's clock: that of the machine that shows it may be off.
+    /// Formats `then` relative to the current mesh time. The local clock is not used, because it may be wrong.
     pub(crate) fn when(&self, then: TimeMs) -> String {
         from_now(instant(self.state.now_us), then)
     }
@@ -101,20 +101,24 @@ impl Summary<'_> {
     }
 
     fn sentences(&self, topic: Topic) -> (&'static str, Vec<String>) {
-        let LiveState { status, proposals, journal, .. } = self.state;
+        let LiveState { status, proposals, event_log, .. } = self.state;
         match topic {
             Topic::Node => ("node", self.node()),
             Topic::Earned => ("earned", self.earned()),
-            Topic::Duties => ("duties", status.duties.iter().map(|row| self.duty(row)).collect()),
+            Topic::Duties => ("jobs", status.background_jobs.iter().map(|row| self.job(row)).collect()),
             Topic::Ledger => ("ledger", self.ledger()),
-            Topic::Mesh => {
-                ("mesh", vec![self.census.map_or_else(|| "not known now".to_owned(), |census| census.sentence())])
-            }
+            Topic::Mesh => (
+                "mesh",
+                vec![
+                    self.agent_counts
+                        .map_or_else(|| "currently unknown".to_owned(), |agent_counts| agent_counts.sentence()),
+                ],
+            ),
             Topic::Health => ("health", vec![self.health()]),
             Topic::Event => ("event", self.last_event().map(|event| self.event(event)).into_iter().collect()),
-            Topic::Targets => ("targets", status.key_figures.sentences()),
+            Topic::Targets => ("SLOs", status.slis.sentences()),
             Topic::Votes => ("votes", proposals.iter().rev().take(NEWEST).map(|row| self.proposal(row)).collect()),
-            Topic::Changes => ("changes", journal.iter().take(NEWEST).map(|change| self.change(change)).collect()),
+            Topic::Changes => ("changes", event_log.iter().take(NEWEST).map(|change| self.change(change)).collect()),
             Topic::Note => ("note", vec![status.replay.clone()]),
         }
     }
@@ -122,14 +126,14 @@ impl Summary<'_> {
     fn node(&self) -> Vec<String> {
         let status = &self.state.status;
         let reached = match status.reachability {
-            Reachability::Unknown => "reachability not tried yet",
+            Reachability::Unknown => "reachability not tested yet",
             Reachability::Direct => "reachable directly",
             Reachability::Relayed => "reachable by relay",
             Reachability::Outbound => "not reachable from outside",
         };
         let clock = match self.state.clock_bound_us {
             None => "no mesh time yet".to_owned(),
-            Some(0) => "sets mesh time".to_owned(),
+            Some(0) => "source of mesh time".to_owned(),
             Some(bound_us) => format!("mesh time ±{}", millis(bound_us)),
         };
         let free_gib = status.disk.free_bytes as f64 / f64::from(1 << 30);
@@ -152,7 +156,7 @@ impl Summary<'_> {
         let (work, pay) = (earnings.total, &earnings.pay);
         let span = if earnings.is_complete { "in the last day" } else { "so far (still counting)" };
         let tasks = if work.parts == 0 {
-            format!("nothing by tasks {span}; `mesh30k why unpaid` explains")
+            format!("no task income {span}; see `mesh30k why unpaid`")
         } else {
             let (income, parts) = (Uftns(work.income_uftns), count(work.parts as usize, "task"));
             format!("{income} for {parts} {span}; {}, {} CO2e", energy(work.energy_mj), carbon(work.carbon_ug))
@@ -160,7 +164,7 @@ impl Summary<'_> {
         let coming = pay.work.iter().map(|work| work.amount.0).chain(pay.seat.map(|seat| seat.amount.0));
         let (balance, grant) =
             self.state.account.as_ref().map(|row| (row.balance_uftns, row.grant_uftns)).unwrap_or_default();
-        let more = [(grant, "granted for fees"), (Uftns(coming.fold(0, u64::saturating_add)), "to come")];
+        let more = [(grant, "granted for fees"), (Uftns(coming.fold(0, u64::saturating_add)), "pending")];
         let more: String = more
             .iter()
             .filter(|(amount, _)| !amount.is_zero())
@@ -169,16 +173,16 @@ impl Summary<'_> {
         vec![tasks, format!("balance {balance}{more}")]
     }
 
-    fn duty(&self, row: &DutyRow) -> String {
+    fn job(&self, row: &BackgroundJobRow) -> String {
         let state = match row.state {
-            DutyState::Resting => "nothing to do".to_owned(),
-            DutyState::Waiting => format!("to be done ({})", row.note),
-            DutyState::Done => "done".to_owned(),
-            DutyState::Unpaid => "no money for the fee".to_owned(),
-            DutyState::GivenUp => format!("given up ({})", row.note),
+            BackgroundJobState::Idle => "idle".to_owned(),
+            BackgroundJobState::Pending => format!("pending ({})", row.note),
+            BackgroundJobState::Done => "done".to_owned(),
+            BackgroundJobState::Unpaid => "insufficient funds for the fee".to_owned(),
+            BackgroundJobState::Abandoned => format!("failed ({})", row.note),
         };
         let last = row.last_done.map(|at| format!(", last {}", self.when(at))).unwrap_or_default();
-        format!("{} of {}: {state}{last}", row.duty.as_str(), row.subject)
+        format!("{} of {}: {state}{last}", row.job.as_str(), row.subject)
     }
 
     fn ledger(&self) -> Vec<String> {
@@ -186,19 +190,20 @@ impl Summary<'_> {
         let tip = match status.final_height.0 {
             0 => "no final block yet".to_owned(),
             height => {
-                let is_recent = instant(self.state.now_us).since_ms(status.final_time) <= IN_STEP_MS;
-                let step = if is_recent { "in step" } else { "behind or stalled" };
+                let is_recent = instant(self.state.now_us).since_ms(status.final_time) <= IN_SYNC_MS;
+                let step = if is_recent { "in sync" } else { "behind or stalled" };
                 format!("{step}: block {} final {}", grouped(height), self.when(status.final_time))
             }
         };
-        let leader = status.leader.map(|node| format!(", node {node} leads")).unwrap_or_default();
-        let mut sentences = vec![format!("{tip}{leader}, {} waiting", count(status.pool, "transaction"))];
+        let leader = status.leader.map(|node| format!(", leader node {node}")).unwrap_or_default();
+        let mut sentences = vec![format!("{tip}{leader}, {} waiting", count(status.mempool, "transaction"))];
         if let Some(PendingUpgrade { version, ready, missing, needed }) = &status.protocol.pending {
             let missing =
                 missing.iter().map(|node| format!("node {node}")).reduce(|all, next| format!("{all}, {next}"));
             let (ready, missing) = (ready.len(), or_dash(missing));
             sentences.push(format!(
-                "upgrade: version {version} is voted; {ready} validators run it, {needed} must; not yet: {missing}"
+                "upgrade: version {version} is approved; {ready} validators run it, {needed} required; not \
+                 upgraded: {missing}"
             ));
         }
         sentences
@@ -206,11 +211,11 @@ impl Summary<'_> {
 
     fn health(&self) -> String {
         let (health, conflicts) = (&self.state.status.health, &self.state.status.conflicts);
-        let Some(mode) = health.mode else { return "not judged yet".to_owned() };
+        let Some(mode) = health.mode else { return "not assessed yet".to_owned() };
         let (breakers, open) = (count(health.breakers.len(), "breaker"), count(conflicts.open as usize, "conflict"));
         let service = match mode {
             Mode::Full if self.state.status.freezes.is_empty() => "full service".to_owned(),
-            Mode::Full => "a freeze in force".to_owned(),
+            Mode::Full => "a freeze is in force".to_owned(),
             _ => format!("mode {mode}"),
         };
         format!("{service}, {breakers} open, {open} open")

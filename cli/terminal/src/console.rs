@@ -1,34 +1,35 @@
-//! Where the text goes, and in which colours.
+//! Styled console output for long-running commands.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use mesh30k_ledger::types::visible;
 
-use super::output::{self, Unread};
+use super::output::{self, OnBrokenPipe};
 use super::text::wrap;
 use super::{Tone, columns, table};
 
-/// Prints for people: to standard output, or to standard error when a program reads the former.
+/// Prints human-readable output to stdout, or to stderr if stdout is reserved for JSON.
 #[derive(Debug)]
 pub struct Console {
     to_stderr: bool,
     is_terminal: bool,
-    unread: Unread,
+    on_broken_pipe: OnBrokenPipe,
 }
 
 impl Console {
-    /// A console; `json` leaves standard output to the report.
+    /// Creates a console. If `json` is set, text goes to stderr and stdout is reserved for the JSON report.
     #[must_use]
     pub fn new(json: bool) -> Self {
         let is_terminal = if json { io::stderr().is_terminal() } else { io::stdout().is_terminal() };
-        Self { to_stderr: json, is_terminal, unread: Unread::Ends }
+        Self { to_stderr: json, is_terminal, on_broken_pipe: OnBrokenPipe::Exit }
     }
 
-    /// As [`Self::new`], of a network: it goes on when nobody reads what it says.
+    /// Like [`Self::new`], but the process keeps running if stdout is closed. Use this in a process that runs a
+    /// testnet.
     #[must_use]
-    pub fn of_network(json: bool) -> Self {
-        Self { unread: Unread::GoesOn, ..Self::new(json) }
+    pub fn for_testnet(json: bool) -> Self {
+        Self { on_broken_pipe: OnBrokenPipe::Continue, ..Self::new(json) }
     }
 
     /// Prints one line.
@@ -36,40 +37,40 @@ impl Console {
         self.put(&visible(text));
     }
 
-    /// Prints a report for programs, on standard output.
+    /// Prints a JSON report to stdout.
     pub fn report(&self, json: &str) {
-        output::put(&visible(json), self.unread);
+        output::put(&visible(json), self.on_broken_pipe);
     }
 
-    /// Begins a part.
+    /// Prints a section heading.
     pub fn heading(&self, title: &str) {
         self.line("");
         self.put(&self.paint(Tone::Strong, title));
     }
 
-    /// A paragraph.
+    /// Prints a wrapped paragraph.
     pub fn text(&self, text: &str) {
         wrap(text, "  ", columns()).iter().for_each(|line| self.line(line));
     }
 
-    /// A paragraph that stands back.
+    /// Prints a dimmed paragraph.
     pub fn note(&self, text: &str) {
         wrap(text, "  ", columns()).iter().for_each(|line| self.put(&self.paint(Tone::Dim, line)));
     }
 
-    /// What held, or did not and why.
+    /// Prints that a step passed, or lists its failures.
     pub fn verdict(&self, failures: &[String]) {
         if failures.is_empty() {
-            return self.put(&self.paint(Tone::Good, "  held"));
+            return self.put(&self.paint(Tone::Good, "  passed"));
         }
         for failure in failures {
-            wrap(&format!("did not hold: {failure}"), "  ", columns())
+            wrap(&format!("failed: {failure}"), "  ", columns())
                 .iter()
                 .for_each(|l| self.put(&self.paint(Tone::Bad, l)));
         }
     }
 
-    /// A table; columns named in `right` hold numbers.
+    /// Prints a table. The columns listed in `right` are right-aligned.
     pub fn table(&self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
         for (index, line) in table(headings, right, rows).iter().enumerate() {
             let line = format!(" {line}");
@@ -77,7 +78,7 @@ impl Console {
         }
     }
 
-    /// A bar of `length` steps: drawn on a terminal, hidden elsewhere (where lines tell the same).
+    /// Returns a progress bar with `length` steps. It is hidden unless the output is a terminal.
     #[must_use]
     pub fn progress(&self, length: u64) -> ProgressBar {
         if !self.is_terminal {
@@ -91,19 +92,19 @@ impl Console {
         }
     }
 
-    /// Whether a person watches.
+    /// Returns whether the output is a terminal.
     #[must_use]
     pub const fn is_terminal(&self) -> bool {
         self.is_terminal
     }
 
-    /// Writes what was made visible, and perhaps painted.
+    /// Writes a line that is already escaped and styled.
     fn put(&self, line: &str) {
         if self.to_stderr {
-            // The report is what counts.
+            // Ignore errors: only the report on stdout is essential.
             let _ = writeln!(io::stderr(), "{line}");
         } else {
-            output::put(line, self.unread);
+            output::put(line, self.on_broken_pipe);
         }
     }
 

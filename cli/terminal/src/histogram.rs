@@ -1,14 +1,15 @@
-//! A histogram of release errors around T, drawn with block characters for a terminal.
+//! Histogram of release times relative to the target time T, drawn with block characters.
 
-/// Edges between bins, in milliseconds of true error; symmetric, finer near T.
+/// Bin edges in milliseconds from T. Bins are narrower near T.
 const EDGES_MS: [i64; 13] = [-250, -100, -50, -20, -10, -5, 5, 10, 20, 50, 100, 250, 1_000];
-/// Widest bar in characters.
+/// Maximum bar width, in characters.
 const BAR_COLUMNS: usize = 46;
-/// Eighths of a character cell, so that small counts remain visible.
+/// Partial block characters, in eighths of a cell. They keep small counts visible.
 const EIGHTHS: [char; 8] = ['▏', '▎', '▍', '▌', '▋', '▊', '▉', '█'];
 
-/// Draws one line a bin: range, bar, count. `missing` (enrolled, never released) gets its own line, since silence is a
-/// miss and not an absence.
+/// Renders one line per bin, with its range, bar and count.
+///
+/// `missing` is the number of enrolled agents that never acted. They count as having missed T and get their own line.
 #[must_use]
 pub fn histogram(errors_us: &[i64], missing: u64) -> Vec<String> {
     let counts = bin_counts(errors_us);
@@ -19,7 +20,7 @@ pub fn histogram(errors_us: &[i64], missing: u64) -> Vec<String> {
     lines
 }
 
-/// The bin that holds T itself: -5 to +5 ms.
+/// Index of the bin that contains T: -5 to +5 ms.
 const CENTRE_BIN: usize = 6;
 
 fn bin_counts(errors_us: &[i64]) -> Vec<u64> {
@@ -45,7 +46,7 @@ fn line(label: &str, count: u64, most: u64, is_centre: bool) -> String {
     format!("{label:>16} {mark}│{} {count}", bar(count, most, BAR_COLUMNS))
 }
 
-/// A bar of at most `columns` characters; the smallest count still shows.
+/// Renders a bar of at most `columns` characters. Any non-zero count is visible.
 #[must_use]
 pub fn bar(count: u64, most: u64, columns: usize) -> String {
     if count == 0 || most == 0 {
@@ -65,19 +66,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_is_in_exactly_one_bin() {
+    fn every_sample_falls_in_one_bin() {
         let errors: Vec<i64> = (-400..2_000).map(|ms| ms * 1_000).collect();
         assert_eq!(bin_counts(&errors).iter().sum::<u64>(), errors.len() as u64);
     }
 
     #[test]
-    fn the_centre_bin_holds_what_came_within_five_milliseconds() {
+    fn centre_bin_covers_five_milliseconds_each_way() {
         let counts = bin_counts(&[-5_000, 0, 4_999, 5_000, -5_001]);
         assert_eq!(counts[CENTRE_BIN], 3);
     }
 
     #[test]
-    fn the_drawing_is_the_one_agreed_on() {
+    fn rendering_matches_expected_output() {
         let drawn = histogram(&[-7_000, 0, 1_000, 2_000, 4_000, 30_000], 1);
         let shown: Vec<&str> = drawn.iter().filter(|line| !line.ends_with("│ 0")).map(String::as_str).collect();
         let expected = [
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_miss_among_thousands_is_still_visible() {
+    fn single_miss_among_thousands_is_visible() {
         let lines = histogram(&vec![0; 30_000], 1);
         assert!(lines.last().unwrap().contains('▏'));
     }

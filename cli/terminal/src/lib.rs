@@ -1,4 +1,15 @@
-//! What people read on a terminal: calm text, tables, bars and histograms, no wider than it is.
+//! Terminal output: wrapped text, tables, bars and histograms that fit the terminal's width.
+//!
+//! - [`print()`] writes results to stdout, and [`note`] writes messages to stderr.
+//! - [`Line`] is a line of text styled with [`Tone`]s.
+//! - [`Console`] prints headings, paragraphs and progress bars for long-running commands.
+//! - [`table()`], [`bar`] and [`histogram()`] render data as plain strings.
+//!
+//! Much of the printed text, such as proposal titles, comes from untrusted peers. All printing functions escape control
+//! characters, so that such text cannot inject terminal escape sequences or forge a line.
+//!
+//! A closed pipe, as after `| head`, ends the process quietly. Any other error on stdout is recorded and returned by
+//! [`failure`], so that the caller can exit with an error. Colours are used only on a terminal and respect `NO_COLOR`.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod console;
@@ -15,5 +26,5 @@ pub use output::{columns, failure, note, print};
 pub use table::table;
 pub use text::{count, grouped, millis, percent, wrap};
 
-/// Columns of running text, at most.
+/// Maximum width of wrapped text, in columns.
 pub const COLUMNS: usize = 100;

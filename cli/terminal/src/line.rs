@@ -1,14 +1,14 @@
-//! A line of text in several tones.
+//! A line of styled text.
 
 use std::fmt;
 use std::io::{self, IsTerminal as _};
 
 use mesh30k_ledger::types::visible;
 
-use crate::output::{self, Unread};
+use crate::output::{self, OnBrokenPipe};
 use crate::text::{width, wrap};
 
-/// What a piece of text is like. Words and signs say the same, for those who see no colours.
+/// A text style. Callers must not convey information by colour alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
     Plain,
@@ -17,18 +17,18 @@ pub enum Tone {
     Good,
     Warn,
     Bad,
-    /// Neither good nor bad: frozen, or on its way.
-    Calm,
+    /// A neutral state, such as frozen or starting.
+    Neutral,
 }
 
 impl Tone {
-    /// A line that begins with this text.
+    /// Starts a line with `text` in this style.
     #[must_use]
     pub fn of(self, text: impl AsRef<str>) -> Line {
         Line::default().and(self, text)
     }
 
-    /// In the terminal's own palette, which its user has chosen to suit the background.
+    /// Applies ANSI colours. Uses the terminal's own palette, so that the text is readable on any background.
     pub(crate) fn paint(self, text: &str) -> String {
         let code = match self {
             _ if !wants_colours() => return text.to_owned(),
@@ -38,7 +38,7 @@ impl Tone {
             Self::Good => "32",
             Self::Warn => "33",
             Self::Bad => "1;31",
-            Self::Calm => "36",
+            Self::Neutral => "36",
         };
         format!("\u{1b}[{code}m{text}\u{1b}[0m")
     }
@@ -48,12 +48,12 @@ fn wants_colours() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Whatever is put into it is made visible, so that no stranger's text steers the terminal.
+/// A line of styled text. All text is escaped on insertion, so untrusted input cannot control the terminal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Line(Vec<(Tone, String)>);
 
 impl Line {
-    /// The same with more text.
+    /// Appends text in the given style.
     #[must_use]
     pub fn and(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
         let text = visible(text.as_ref());
@@ -69,13 +69,13 @@ impl Line {
         &self.0
     }
 
-    /// In columns.
+    /// Returns the display width in columns.
     #[must_use]
     pub fn width(&self) -> usize {
         self.0.iter().map(|(_, text)| width(text)).sum()
     }
 
-    /// This line as the head of a paragraph, whose other lines are set in as far.
+    /// Appends `text` with word wrapping. Continuation lines are aligned with the start of `text`.
     #[must_use]
     pub fn paragraph(self, tone: Tone, text: &str, columns: usize) -> Vec<Self> {
         let indent = Tone::Plain.of(" ".repeat(self.width()));
@@ -84,7 +84,8 @@ impl Line {
         heads.zip(lines).flat_map(|(head, line)| head.and(tone, line).fold(columns)).collect()
     }
 
-    /// Broken wherever it is wider than `columns`. What goes on is set in, so that it passes for no line of its own.
+    /// Hard-wraps the line at `columns`. Continuation lines are indented, so they cannot be mistaken for separate
+    /// lines.
     #[must_use]
     pub fn fold(self, columns: usize) -> Vec<Self> {
         if self.width() <= columns {
@@ -103,10 +104,10 @@ impl Line {
         lines
     }
 
-    /// Prints it on standard output; in colours only to a terminal.
+    /// Prints the line to stdout, in colour if stdout is a terminal.
     pub fn print(&self) {
         let painted = || self.0.iter().map(|(tone, text)| tone.paint(text)).collect();
-        output::put(&if io::stdout().is_terminal() { painted() } else { self.to_string() }, Unread::Ends);
+        output::put(&if io::stdout().is_terminal() { painted() } else { self.to_string() }, OnBrokenPipe::Exit);
     }
 }
 
@@ -121,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_strangers_text_neither_steers_nor_begins_a_line_nor_leaves_the_screen() {
+    fn untrusted_text_is_escaped_indented_and_wrapped() {
         let text = format!("a\nFAIL \u{1b}[2J {} {}", "x".repeat(99), "字".repeat(30));
         let lines = Tone::Warn.of("  warn  ").paragraph(Tone::Plain, &text, 30);
         let shown: Vec<String> = lines.iter().map(Line::to_string).collect();

@@ -1,29 +1,28 @@
-//! Where everything goes that a command says: nothing that others wrote steers the terminal, and nothing is lost in silence.
+//! Low-level writes to stdout and stderr. Escapes untrusted text and records write errors.
 
 use std::io::{self, ErrorKind, Write as _};
 use std::sync::OnceLock;
 
 use mesh30k_ledger::types::visible;
 
-/// Why a part of the answer is lost, once one is.
+/// The first error from writing to stdout.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
-/// What becomes of a process when nobody reads its answer any more, as after `| head`.
+/// The action to take when stdout is a closed pipe, as after `| head`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unread {
-    /// It ends, quietly.
-    Ends,
-    GoesOn,
+pub(crate) enum OnBrokenPipe {
+    /// Exit quietly with code 0.
+    Exit,
+    Continue,
 }
 
-/// Prints one line of an answer on standard output. The process ends quietly when nobody reads it any more; any other failure is kept for
-/// [`failure`].
+/// Prints one line to stdout. Exits quietly on a closed pipe, and records any other error for [`failure`].
 pub fn print(line: &str) {
-    put(&visible(line), Unread::Ends);
+    put(&visible(line), OnBrokenPipe::Exit);
 }
 
-/// Prints a sentence beside the answer, on standard error; further lines of it are set in, so that they pass for nothing else. That nobody
-/// reads it is no reason to stop.
+/// Prints a message to stderr, ignoring errors. Continuation lines are indented, so they cannot be mistaken for
+/// separate messages.
 pub fn note(text: &str) {
     for (number, line) in text.split('\n').enumerate() {
         let indent = if number == 0 || line.starts_with(' ') { "" } else { "    " };
@@ -31,31 +30,31 @@ pub fn note(text: &str) {
     }
 }
 
-/// Why standard output lacks something that was printed, if it does: a full disk, for one.
+/// Returns the first error from writing to stdout, such as a full disk.
 #[must_use]
 pub fn failure() -> Option<&'static io::Error> {
     FAILURE.get()
 }
 
-/// Columns that running text may take: [`COLUMNS`](crate::COLUMNS), or fewer on a narrower terminal.
+/// Returns the width for wrapped text: [`COLUMNS`](crate::COLUMNS), or the terminal's width if that is smaller.
 #[must_use]
 pub fn columns() -> usize {
     terminal_columns().map_or(crate::COLUMNS, |columns| columns.min(crate::COLUMNS))
 }
 
-/// None when a file or a program takes the answer.
+/// Returns the terminal's width, or `None` if stdout is not a terminal.
 pub(crate) fn terminal_columns() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
     (size.ws_col > 0).then_some(usize::from(size.ws_col))
 }
 
-/// Writes a line that holds nothing of others but what was made visible.
-pub(crate) fn put(line: &str, unread: Unread) {
+/// Writes a line to stdout. The caller must have escaped any untrusted text.
+pub(crate) fn put(line: &str, on_broken_pipe: OnBrokenPipe) {
     match writeln!(io::stdout(), "{line}") {
         Ok(()) => {}
-        // The first one tells enough.
+        // Keep only the first error.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => drop(FAILURE.set(error)),
-        Err(_) if unread == Unread::Ends => std::process::exit(0),
+        Err(_) if on_broken_pipe == OnBrokenPipe::Exit => std::process::exit(0),
         Err(_) => {}
     }
 }

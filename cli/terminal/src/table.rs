@@ -1,4 +1,4 @@
-//! Tables with nothing drawn around them.
+//! Borderless tables that adapt to the terminal's width.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
@@ -8,16 +8,19 @@ use crate::line::{Line, Tone};
 use crate::output::terminal_columns;
 use crate::text::{width, wrap};
 
-/// A cell of up to so many columns is not broken: an amount with its unit, a date.
+/// Maximum width of a cell that is never wrapped. Wide enough for a date or an amount with its unit.
 const SHORT_CELL: usize = 23;
-/// Between two columns.
+/// Spaces between columns.
 const GAP: usize = 2;
 
-/// Lines of a table with these headings; columns named in `right` hold numbers. What a cell holds stays in its cell.
+/// Renders a table. The columns listed in `right` are right-aligned, and control characters in cells are escaped.
 ///
-/// A file or a program gets a line a row. On a terminal that is too narrow for that, sentences and headings are wrapped; if that is not
-/// enough, a table of figures is continued below itself, and of any other each row becomes a few lines of headings with their values.
-/// Nothing is left out, and a hash stays whole where it fits a line.
+/// If stdout is not a terminal, each row is one line. On a narrow terminal, the first layout that fits is used:
+/// 1. One table with wrapped cells and headings.
+/// 2. Several stacked tables, if all cells are narrow.
+/// 3. One `heading: value` record per row.
+///
+/// Nothing is truncated. A hash is not split if it fits on a line.
 #[must_use]
 pub fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> Vec<String> {
     fitted(headings, right, rows, terminal_columns().unwrap_or(usize::MAX))
@@ -29,7 +32,7 @@ fn fitted(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, column
         if let Some(lines) = continued(headings, right, &rows, columns) {
             return lines;
         }
-        // As a table does, this leaves a column for those who set it in.
+        // Like the table layout, leave one column free for callers that indent the lines.
         let records: Vec<Vec<Line>> = rows.iter().map(|row| record(headings, row, columns.saturating_sub(1))).collect();
         return records.join(&Line::default()).iter().map(Line::to_string).collect();
     };
@@ -48,7 +51,8 @@ fn fitted(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, column
     table.to_string().lines().map(|line| line.trim_end().to_owned()).collect()
 }
 
-/// The columns that fit, and below them the others, with the first once more. None unless all cells are narrow.
+/// Splits a table by columns into stacked tables, repeating the first column in each. Returns `None` if any cell is
+/// wider than half a line.
 fn continued(headings: &[&str], right: &[usize], rows: &[Vec<String>], columns: usize) -> Option<Vec<String>> {
     if rows.iter().flatten().any(|cell| width(cell) > columns / 2) {
         return None;
@@ -64,7 +68,7 @@ fn continued(headings: &[&str], right: &[usize], rows: &[Vec<String>], columns: 
     Some([part(1..fitting), part(fitting..headings.len())].join(&String::new()))
 }
 
-/// Narrows the widest column that can be, until all fit; none if they never do.
+/// Computes column widths by shrinking the widest column until the table fits. Returns `None` if it cannot fit.
 fn widths(headings: &[&str], rows: &[Vec<String>], columns: usize) -> Option<Vec<usize>> {
     let longest_word = |text: &str| text.split_whitespace().map(width).max().unwrap_or(0);
     let bounds = headings.iter().enumerate().map(|(column, heading)| {
@@ -80,7 +84,7 @@ fn widths(headings: &[&str], rows: &[Vec<String>], columns: usize) -> Option<Vec
     Some(bounds.into_iter().map(|(wanted, _)| wanted).collect())
 }
 
-/// One row as `heading: value`, as many a line as fit.
+/// Renders a row as `heading: value` pairs, with as many per line as fit.
 fn record(headings: &[&str], row: &[String], columns: usize) -> Vec<Line> {
     let mut lines: Vec<Line> = Vec::new();
     for (heading, cell) in headings.iter().zip(row).filter(|(_, cell)| !cell.is_empty()) {
@@ -98,13 +102,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up_and_numbers_stand_right() {
+    fn aligns_columns_and_right_aligns_numbers() {
         let rows = vec![vec!["A edge".to_owned(), "200".to_owned()], vec!["D gpu".to_owned(), "7".to_owned()]];
         assert_eq!(table(&["class", "agents"], &[1], rows), [" class   agents", " A edge     200", " D gpu        7"]);
     }
 
     #[test]
-    fn at_any_width_all_fits_and_nothing_is_lost() {
+    fn fits_any_width_without_losing_content() {
         let (hash, title) = ("5f".repeat(32), "zig zag 字字字 ".repeat(9));
         let rows = vec![vec![hash.clone(), "12.500000 FTNS".to_owned(), String::new(), title]; 2];
         for columns in 20..250 {
@@ -118,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn figures_stay_in_columns() {
+    fn narrow_numeric_table_is_split_by_columns() {
         let rows = vec![["KE", "1", "2", "3"].map(str::to_owned).to_vec()];
         let lines = fitted(&["of", "parts", "green", "paid"], &[1, 2, 3], rows, 20);
         assert_eq!(lines, [" of  parts  green", " KE      1      2", "", " of  paid", " KE     3"]);
     }
 
     #[test]
-    fn no_cell_makes_a_row_of_its_own() {
+    fn cell_cannot_inject_row() {
         let rows = vec![vec!["1".to_owned(), "waves\n 2   free money\u{1b}[8m".to_owned()]];
         assert_eq!(table(&["n", "title"], &[], rows), [" n  title", " 1  waves\\u000a 2   free money\\u001b[8m"]);
     }

@@ -1,8 +1,8 @@
-//! Numbers and sentences as people read them.
+//! Number formatting and word wrapping.
 
 use mesh30k_ledger::types::SpanMs;
 
-/// A whole number with its thousands set apart: 1,680.
+/// Formats an integer with thousands separators: `1,680`.
 #[must_use]
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
@@ -16,7 +16,8 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// A share of a whole with one decimal, rounded down so that 100.0 % means everybody; a dash of nothing.
+/// Formats a percentage with one decimal place, or `-` if `whole` is 0. Rounds down, so 99.99 % is never shown as 100.0
+/// %.
 #[must_use]
 pub fn percent(part: u64, whole: u64) -> String {
     let Some(thousandths) = part.saturating_mul(1_000).checked_div(whole) else {
@@ -25,7 +26,8 @@ pub fn percent(part: u64, whole: u64) -> String {
     format!("{}.{} %", thousandths / 10, thousandths % 10)
 }
 
-/// Microseconds as milliseconds: two decimals below 10 ms, one below 100 ms, none above; from 10 s on in larger units.
+/// Formats microseconds as milliseconds. Uses two decimal places below 10 ms, one below 100 ms, and otherwise none.
+/// Values of 10 s or more use larger units.
 #[must_use]
 pub fn millis(us: u64) -> String {
     match us {
@@ -36,19 +38,21 @@ pub fn millis(us: u64) -> String {
     }
 }
 
-/// `1 agent`, `1,200 agents`.
+/// Formats a count with its noun: `1 agent`, `1,200 agents`.
 #[must_use]
 pub fn count(number: usize, noun: &str) -> String {
     format!("{} {noun}{}", grouped(number as u64), if number == 1 { "" } else { "s" })
 }
 
-/// Columns that a text takes, rather too many: whole blocks of East Asian letters and of pictographs count twice.
+/// Returns an upper bound on the display width. To keep this simple, whole Unicode ranges (East Asian scripts and
+/// pictographs) count as double width.
 pub(crate) fn width(text: &str) -> usize {
     let is_wide = |letter| matches!(letter, '\u{1100}'..='\u{115f}' | '\u{2300}'..='\u{23ff}' | '\u{25fd}'..);
     text.chars().map(|letter| 1 + usize::from(is_wide(letter))).sum()
 }
 
-/// Lines of at most `columns` columns, each begun with `indent`; a longer word stands alone.
+/// Wraps text into lines of at most `columns` columns, each starting with `indent`. A word that does not fit gets its
+/// own line.
 #[must_use]
 pub fn wrap(text: &str, indent: &str, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
@@ -74,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_readable_and_never_flatter() {
+    fn formats_numbers_and_rounds_down() {
         assert_eq!(
             [grouped(0), grouped(999), grouped(1_680), grouped(34_992_000)],
             ["0", "999", "1,680", "34,992,000"]
@@ -86,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn sentences_break_between_words() {
+    fn wraps_at_word_boundaries() {
         assert_eq!(wrap("a bb ccc dddd", "  ", 8), ["  a bb", "  ccc", "  dddd"]);
         assert_eq!(wrap("unbreakable", "", 3), ["unbreakable"]);
         assert!(wrap("", "  ", 10).is_empty());

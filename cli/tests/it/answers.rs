@@ -1,4 +1,4 @@
-//! What is made of the answers of a node, and what a node is never asked.
+//! Tests of the CLI against a stub node: response handling, and validation before sending.
 
 use std::fs;
 
@@ -9,10 +9,10 @@ use mesh30k_runtime::clock::wall_ms;
 use serde_json::{Value, json};
 
 use crate::fake_node::FakeNode;
-use crate::{mesh30k, told};
+use crate::{exit_and_output, mesh30k};
 
 #[test]
-fn a_title_does_not_rule_the_terminal_of_who_votes() {
+fn proposal_title_cannot_inject_escape_sequences() {
     let title = "Keep waves short  hold_margin_ms: 2000 -> 41\u{1b}[8m\n  9  \u{202e}all is well";
     let proposal = json!([{
         "proposal": 1, "status": "active", "title": title, "changes": ["hold_margin_ms: 2000 -> 0"], "reason": null,
@@ -20,29 +20,31 @@ fn a_title_does_not_rule_the_terminal_of_who_votes() {
     }]);
     let node = FakeNode::start(vec![("/v1/proposals", proposal)]);
     let home = tempfile::tempdir().unwrap();
-    let (code, shown, errors) = told(&mesh30k(home.path(), &["gov", "list", "--api", &node.api]).output().unwrap());
+    let (code, shown, errors) =
+        exit_and_output(&mesh30k(home.path(), &["gov", "list", "--api", &node.api]).output().unwrap());
     assert_eq!((code, shown.lines().count()), (Some(0), 2), "{shown}{errors}");
     assert!(shown.contains("41\\u001b[8m\\u000a  9  \\u202eall is well") && shown.contains("2000 -> 0"), "{shown}");
-    let (_, shown, _) = told(&mesh30k(home.path(), &["gov", "list", "--json", "--api", &node.api]).output().unwrap());
+    let (_, shown, _) =
+        exit_and_output(&mesh30k(home.path(), &["gov", "list", "--json", "--api", &node.api]).output().unwrap());
     assert!(!shown.contains(['\u{1b}', '\u{202e}']));
     assert_eq!(serde_json::from_str::<Value>(&shown).unwrap()[0]["title"], title);
 }
 
 #[test]
-fn a_proxy_is_not_asked_for_a_node_on_this_machine() {
+fn local_node_bypasses_proxy() {
     let (node, proxy) = (FakeNode::start(vec![("/v1/parameters", json!([]))]), FakeNode::start(Vec::new()));
     let home = tempfile::tempdir().unwrap();
     for variable in ["http_proxy", "HTTP_PROXY", "ALL_PROXY", "https_proxy"] {
         let mut command = mesh30k(home.path(), &["gov", "parameters", "--api", &node.api]);
-        let (code, _, errors) = told(&command.env(variable, &proxy.api).output().unwrap());
+        let (code, _, errors) = exit_and_output(&command.env(variable, &proxy.api).output().unwrap());
         assert_eq!(code, Some(0), "{variable}: {errors}");
     }
     assert!(proxy.asked.try_recv().is_err());
 }
 
-/// The clock of this machine is five minutes behind that of the node.
+/// Runs `freeze` with a local clock that is five minutes behind the node's clock.
 #[test]
-fn an_emergency_stop_holds_though_a_clock_is_slow() {
+fn freeze_is_valid_despite_slow_clock() {
     let ahead_ms = wall_ms() + 300_000;
     let account = KeyPolicy::single(SecretKey::from_seed([7; 32]).public()).account();
     let account = json!({"account": account, "balance_uftns": 0, "next_nonce": 7, "height": 1});
@@ -51,9 +53,9 @@ fn an_emergency_stop_holds_though_a_clock_is_slow() {
     fs::write(&key, "07".repeat(32)).unwrap();
     let node = FakeNode::start(vec![("/v1/status", FakeNode::status(ahead_ms)), ("/v1/accounts", account)]);
     let freeze = ["freeze", "--reason", "drill", "--minutes", "1", "--key", key.to_str().unwrap(), "--api", &node.api];
-    let (code, _, errors) = told(&mesh30k(home.path(), &freeze).output().unwrap());
+    let (code, _, errors) = exit_and_output(&mesh30k(home.path(), &freeze).output().unwrap());
     assert_eq!(code, Some(4), "{errors}");
-    assert!(errors.contains("The clock of this machine is") && errors.contains("set it right"), "{errors}");
+    assert!(errors.contains("The clock of this machine is") && errors.contains("synchronise it"), "{errors}");
     let sent = node.asked.try_iter().find(|(path, _)| path == "/v1/transactions").unwrap().1;
     let hex = serde_json::from_str::<Value>(&sent).unwrap()["hex"].as_str().unwrap().to_owned();
     let signed = SignedTransaction::from_bytes(&hex::decode(hex).unwrap()).unwrap();
@@ -61,7 +63,7 @@ fn an_emergency_stop_holds_though_a_clock_is_slow() {
 }
 
 #[test]
-fn nothing_is_paid_for_a_module_that_can_not_run() {
+fn invalid_task_is_rejected_before_payment() {
     let node = FakeNode::start(vec![("/v1/status", FakeNode::status(0))]);
     let home = tempfile::tempdir().unwrap();
     let write = |name: &str, bytes: &[u8]| fs::write(home.path().join(name), bytes).unwrap();
@@ -72,14 +74,14 @@ fn nothing_is_paid_for_a_module_that_can_not_run() {
     for (arguments, said) in [
         (&["empty.wasm"][..], "it is empty"),
         (&["text.wasm"], "binary form"),
-        (&["carbon_aggregate", "--input", "hours.csv"], "line 3: `much` is no carbon intensity"),
+        (&["carbon_aggregate", "--input", "hours.csv"], "line 3: `much` is not a carbon intensity"),
         (&["hello", "--input", "large.bin"], "--parts"),
     ] {
         for command in ["run", "open"] {
             let all = [&["task", command], arguments, &["--key", "x/account.key", "--api", &node.api]].concat();
-            let (code, _, errors) = told(&mesh30k(home.path(), &all).output().unwrap());
+            let (code, _, errors) = exit_and_output(&mesh30k(home.path(), &all).output().unwrap());
             assert!(code == Some(2) && errors.contains(said), "{all:?}: {errors}");
         }
     }
-    assert!(node.asked.try_recv().is_err(), "nobody was asked for anything");
+    assert!(node.asked.try_recv().is_err(), "no request may reach the node");
 }

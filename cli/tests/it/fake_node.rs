@@ -1,4 +1,4 @@
-//! A node that gives the same answers whatever happens, and remembers what it was asked.
+//! A stub node that returns fixed responses and records requests.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -7,8 +7,8 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-/// Requests that are remembered, at most.
-const REMEMBERED: usize = 100;
+/// Maximum number of recorded requests.
+const RECORDED_MAX: usize = 100;
 
 pub(crate) struct FakeNode {
     pub(crate) api: String,
@@ -17,18 +17,18 @@ pub(crate) struct FakeNode {
 }
 
 impl FakeNode {
-    /// Answers every path that begins with one of these; the rest is refused.
+    /// Starts a server that matches request paths by prefix. Unmatched requests get an error response.
     pub(crate) fn start(answers: Vec<(&'static str, Value)>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = format!("http://{}", listener.local_addr().unwrap());
-        let (remember, asked) = sync_channel(REMEMBERED);
-        // Ends with the test.
+        let (remember, asked) = sync_channel(RECORDED_MAX);
+        // The thread exits with the test process.
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (path, body) = read(&stream);
                 let answer = answers.iter().find(|(begins, _)| path.starts_with(begins)).map(|(_, answer)| answer);
                 let refusal = json!({"type": "no", "title": "No", "status": 422, "detail": format!("no {path} here")});
-                // First: who has the answer may look at once.
+                // Record before responding, because the test may check as soon as the response arrives.
                 if remember.try_send((path, body)).is_err() {
                     return;
                 }
@@ -38,12 +38,12 @@ impl FakeNode {
         Self { api, asked }
     }
 
-    /// What it says of itself, with a clock that is so much ahead.
+    /// Returns a status response whose clock reads `clock_ms`.
     pub(crate) fn status(clock_ms: u64) -> Value {
         json!({
             "version": "", "chain": "test", "genesis": "00".repeat(32), "node": 1, "peer_id": "", "role": "validator", "peers": 0,
             "final_height": 1, "final_time": 0, "clock": clock_ms, "ordered_height": 1, "leader": 1, "halted": null,
-            "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "pool": 0, "hosted_agents": 0, "duties": [],
+            "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "mempool": 0, "hosted_agents": 0, "background_jobs": [],
             "replay": "", "not_ready": [], "peak_rss_kib": 0,
         })
     }

@@ -1,4 +1,4 @@
-//! Commands around local networks that need none to run.
+//! Tests of local network commands that need no running network.
 
 use std::fs;
 use std::net::TcpListener;
@@ -9,22 +9,22 @@ use mesh30k_testnet::layout::Layout;
 use mesh30k_testnet::size::Size;
 use serde_json::json;
 
-use crate::{mesh30k, told};
+use crate::{exit_and_output, mesh30k};
 
 #[test]
-fn ending_a_testnet_ends_nobody_who_got_its_process_id() {
+fn testnet_down_ignores_reused_pid() {
     let home = tempfile::tempdir().unwrap();
     let (net, data) = (home.path().join("net"), home.path().join(".local/share/mesh30k"));
-    let mut somebody = Command::new("sleep").arg("60").spawn().unwrap();
+    let mut unrelated = Command::new("sleep").arg("60").spawn().unwrap();
     fs::create_dir_all(&net).unwrap();
     fs::create_dir_all(&data).unwrap();
-    fs::write(net.join("lock"), somebody.id().to_string()).unwrap();
-    let left = json!({"pid": somebody.id(), "dir": net, "api": "", "keys": net, "passphrase_file": net, "genesis": net, "nodes": []});
+    fs::write(net.join("lock"), unrelated.id().to_string()).unwrap();
+    let left = json!({"pid": unrelated.id(), "dir": net, "api": "", "keys": net, "passphrase_file": net, "genesis": net, "nodes": []});
     fs::write(data.join("testnet.json"), left.to_string()).unwrap();
-    let (code, shown, _) = told(&mesh30k(home.path(), &["testnet", "down"]).output().unwrap());
-    let is_alive = somebody.try_wait().unwrap().is_none();
-    somebody.kill().unwrap();
-    somebody.wait().unwrap();
+    let (code, shown, _) = exit_and_output(&mesh30k(home.path(), &["testnet", "down"]).output().unwrap());
+    let is_alive = unrelated.try_wait().unwrap().is_none();
+    unrelated.kill().unwrap();
+    unrelated.wait().unwrap();
     assert!(code == Some(0) && shown.contains("no local testnet is running") && is_alive, "{shown}");
 }
 
@@ -34,13 +34,13 @@ fn network(dir: &Path) -> String {
 }
 
 #[test]
-fn a_guest_finds_free_ports_and_is_not_taken_for_that_of_another_network() {
+fn init_finds_free_ports_and_rejects_other_network() {
     let home = tempfile::tempdir().unwrap();
     let (first, second) = (network(&home.path().join("first")), network(&home.path().join("second")));
-    // Somebody has the usual ports: this test, or who had them before.
+    // Occupy the default ports, unless another process already has.
     let _held = ["127.0.0.1:7400", "0.0.0.0:7430"].map(TcpListener::bind);
     let made = mesh30k(home.path(), &["node", "init", "--network", &first, "--dir", "guest"]).output().unwrap();
-    let (code, _, errors) = told(&made);
+    let (code, _, errors) = exit_and_output(&made);
     assert_eq!(code, Some(0), "{errors}");
     let config = fs::read_to_string(home.path().join("guest/node.toml")).unwrap();
     assert!(
@@ -48,6 +48,6 @@ fn a_guest_finds_free_ports_and_is_not_taken_for_that_of_another_network() {
         "{config}"
     );
     let other = mesh30k(home.path(), &["join", &second, "--dir", "guest"]).output().unwrap();
-    let (code, _, errors) = told(&other);
+    let (code, _, errors) = exit_and_output(&other);
     assert!(code == Some(2) && errors.contains("belongs to another network"), "{errors}");
 }

@@ -1,16 +1,18 @@
-//! The binary as people call it, without a mesh: where nodes are needed, one that says what it is told to.
+//! Integration tests of the binary without a mesh. Tests that need a node use a stub.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod answers;
 mod fake_node;
 mod local_network;
 mod output;
+mod reference;
 mod update;
 
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// The binary, in a home of its own and without any variable that it reads.
+/// Builds a command that runs the binary in isolation. It uses `home` as its home directory and inherits no mesh30k or
+/// proxy settings.
 fn mesh30k(home: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mesh30k"));
     command.args(arguments).current_dir(home).env("HOME", home).env_remove("XDG_DATA_HOME");
@@ -20,8 +22,8 @@ fn mesh30k(home: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Exit code, standard output and standard error.
-fn told(output: &Output) -> (Option<i32>, String, String) {
+/// Returns the exit code, stdout and stderr.
+fn exit_and_output(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }

@@ -1,4 +1,5 @@
-//! Releases as a publisher seals them, signed by the real minisign and served over HTTP. The program in them is a line of shell.
+//! Tests of `mesh30k update`. Test releases are signed with the real minisign tool and served over HTTP. Their binary
+//! is a one-line shell script.
 #![cfg(target_os = "linux")]
 
 use std::env::consts::ARCH;
@@ -10,12 +11,12 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::told;
+use crate::exit_and_output;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const UPDATE: &str = "bin/mesh30k update --from $MESH30K_RELEASE_URL --public-key $(tail -n 1 own.pub)";
 
-/// A folder with the installed program in `bin`, two pairs of keys, and a served folder `www`.
+/// A test fixture: a directory with the installed binary (`bin`), two key pairs and the web root (`www`).
 struct Site {
     home: TempDir,
     url: String,
@@ -23,7 +24,7 @@ struct Site {
 
 impl Site {
     fn new() -> Self {
-        // Near the binary, which is too large to copy.
+        // The binary is too large to copy, so it is hard-linked. That requires a directory on the same file system.
         let binary = Path::new(env!("CARGO_BIN_EXE_mesh30k"));
         let home = tempfile::tempdir_in(binary.parent().unwrap()).unwrap();
         let site = Self { url: serve(home.path().join("www")), home };
@@ -37,7 +38,7 @@ impl Site {
         shell.args(["-ec", script]).current_dir(&self.home).env_clear().env("PATH", std::env::var_os("PATH").unwrap());
         shell.env("HOME", self.home.path()).env("TOOLS", concat!(env!("CARGO_MANIFEST_DIR"), "/../.tools/release"));
         shell.env("MESH30K_RELEASE_URL", &self.url).env("MESH30K_RELEASE_SECRET_KEY", "own.key");
-        told(&shell.output().unwrap())
+        exit_and_output(&shell.output().unwrap())
     }
 
     fn does(&self, script: &str) -> String {
@@ -55,7 +56,7 @@ impl Site {
         ));
     }
 
-    /// The update fails for this reason, and leaves the old program and nothing else.
+    /// Asserts that the update fails with `reason` and that `bin` still contains only the old binary.
     fn refuses(&self, reason: &str) {
         let (code, _, error) = self.shell(UPDATE);
         assert!(code == Some(1) && error.contains(reason), "not `{reason}` but {code:?}: {error}");
@@ -84,45 +85,45 @@ fn serve(folder: PathBuf) -> String {
 }
 
 #[test]
-fn a_newer_release_takes_the_programs_place_also_after_an_update_that_was_killed() {
+fn installs_newer_release_after_interrupted_update() {
     let site = Site::new();
     site.publish("99.0.0", "echo mesh30k 99.0.0");
     let checked = site.does(&format!("{UPDATE} --check --json"));
     assert!(checked.contains(r#""newest":"99.0.0""#) && checked.contains("available"), "{checked}");
     site.has(VERSION);
-    // Any of the trusted keys will do.
+    // A signature by any one trusted key is enough.
     site.does(r#"echo half >bin/mesh30k.part; MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#);
     site.does(&format!("{UPDATE} --public-key $(tail -n 1 other.pub)"));
     site.has("99.0.0");
 }
 
 #[test]
-fn no_release_leads_back() {
+fn refuses_downgrades() {
     let site = Site::new();
     site.publish(VERSION, "false");
     assert_eq!(site.does(UPDATE), format!("{VERSION} is the newest release.\n"));
     site.publish("0.0.9", "echo mesh30k 0.0.9");
     site.refuses("offers 0.0.9, older than");
     site.does("sed -i s/-0.0.9-/-99.0.0-/ www/SHA256SUMS");
-    site.refuses("not signed by a key");
+    site.refuses("not signed by a trusted key");
     site.publish("99.0.0", "echo mesh30k 0.0.9");
     site.refuses("does not run here as 99.0.0 (mesh30k 0.0.9)");
 }
 
 #[test]
-fn what_is_forged_replayed_or_damaged_is_never_run() {
+fn forged_replayed_or_damaged_release_never_runs() {
     let site = Site::new();
     for (harm, reason) in [
-        (r#"MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#, "not signed by a key"),
-        ("sed -i s/expires:/expires:9/ www/*.minisig", "not signed by a key"),
+        (r#"MESH30K_RELEASE_SECRET_KEY=other.key "$TOOLS/seal.sh" www"#, "not signed by a trusted key"),
+        ("sed -i s/expires:/expires:9/ www/*.minisig", "not signed by a trusted key"),
         (r#"MESH30K_RELEASE_DAYS=-1 "$TOOLS/seal.sh" www"#, "signature expired"),
-        ("minisign -S -s own.key -m www/SHA256SUMS", "not made for a release"),
+        ("minisign -S -s own.key -m www/SHA256SUMS", "not for a mesh30k release"),
         ("echo '<html>' >www/SHA256SUMS.minisig", "captive portal"),
         ("rm www/*.minisig", "HTTP status 404"),
-        ("truncate -s 1M www/SHA256SUMS", "has more than"),
-        ("truncate -s +1 www/*.tar.gz", "not the file that was signed"),
-        (r#"mv www/*.gz www/mesh30k-99.0.0-vax-linux.tar.gz; "$TOOLS/seal.sh" www"#, "no program for"),
-        (r#"tar -czf www/*.gz own.pub; "$TOOLS/seal.sh" www"#, "holds no program"),
+        ("truncate -s 1M www/SHA256SUMS", "is larger than the limit"),
+        ("truncate -s +1 www/*.tar.gz", "does not match its signed checksum"),
+        (r#"mv www/*.gz www/mesh30k-99.0.0-vax-linux.tar.gz; "$TOOLS/seal.sh" www"#, "no binary for"),
+        (r#"tar -czf www/*.gz own.pub; "$TOOLS/seal.sh" www"#, "contains no mesh30k binary"),
     ] {
         site.publish("99.0.0", "touch ran; echo mesh30k 99.0.0");
         site.does(harm);
@@ -132,7 +133,7 @@ fn what_is_forged_replayed_or_damaged_is_never_run() {
 }
 
 #[test]
-fn the_old_program_stays_when_the_new_does_not_start_or_another_update_runs() {
+fn failed_or_concurrent_update_keeps_old_binary() {
     let site = Site::new();
     site.publish("99.0.0", "echo GLIBC_9 not found >&2; false");
     site.refuses("GLIBC_9 not found");
@@ -142,12 +143,12 @@ fn the_old_program_stays_when_the_new_does_not_start_or_another_update_runs() {
 }
 
 #[test]
-fn the_install_script_takes_the_archive_it_was_sealed_with_and_no_other() {
+fn install_script_accepts_only_its_own_archive() {
     let site = Site::new();
     site.publish("99.0.0", "echo mesh30k 99.0.0");
     site.does("sh www/install.sh www; truncate -s +1 www/*.tar.gz");
     let (code, _, error) = site.shell("sh www/install.sh www");
-    assert!(code == Some(1) && error.contains("not the file that was released"), "{code:?}: {error}");
+    assert!(code == Some(1) && error.contains("has the wrong checksum"), "{code:?}: {error}");
     assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\n");
     assert_eq!(site.does("ls .local/share/man/man1"), "mesh30k-join.1\n");
     site.does("grep -x 'ExecStart=%h/.local/bin/mesh30k join' .local/share/systemd/user/mesh30k.service");

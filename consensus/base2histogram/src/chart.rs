@@ -1,29 +1,29 @@
-//! Several histograms under each other.
+//! Text output for a set of histograms.
 
 use std::fmt;
 
 use crate::Histogram;
 
-/// Named histograms, told as one line of percentiles each.
+/// A list of named histograms, displayed as one line of percentiles each.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart {
     rows: Vec<(String, Histogram)>,
 }
 
 impl AsciiChart {
-    /// A chart without histograms.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Appends a histogram under this name.
+    /// Adds a histogram with the given name.
     #[must_use]
     pub fn add(mut self, name: &str, histogram: Histogram) -> Self {
         self.rows.push((name.to_owned(), histogram));
         self
     }
 
-    /// The chart, to be formatted.
+    /// Returns a value that formats the chart with `Display`.
     pub fn detailed(&self) -> &Self {
         self
     }

@@ -1,7 +1,11 @@
-//! Histograms of `u64` values for openraft: how often each size came, within a sixteenth of it. See README.md.
+//! Log-linear histograms of `u64` values, for openraft.
 //!
-//! Every power of two is cut into eight buckets of equal width, so that a bucket is at most an eighth of its values wide and its
-//! middle at most a sixteenth away from each of them. Memory grows with the largest value, to 4 KB at most.
+//! This crate replaces the published `base2histogram`, which keeps 25 MiB of tables in every process. It implements
+//! only the API that openraft calls. See README.md.
+//!
+//! Each range between two consecutive powers of two is split into eight buckets of equal width. A bucket's width is
+//! therefore at most 1/8 of any value in it, and its midpoint has a relative error of at most 1/16. Memory use grows
+//! with the largest recorded value, up to 4 KB.
 
 mod chart;
 
@@ -10,31 +14,31 @@ use std::marker::PhantomData;
 
 pub use chart::AsciiChart;
 
-/// Each power of two has two to this many buckets.
+/// Base-2 logarithm of the number of buckets per power of two.
 const BUCKET_BITS: u32 = 3;
 const BUCKETS: u64 = 1 << BUCKET_BITS;
 
-/// How often values of each size were recorded. `T` is there for openraft, which names it; nothing of that type is kept.
+/// A histogram of `u64` values. The type parameter `T` is unused and exists only for compatibility with openraft.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
-    /// By bucket, up to the last one that is not empty.
+    /// Number of values in each bucket. Trailing empty buckets are not stored.
     counts: Vec<u64>,
     total: u64,
     label: PhantomData<T>,
 }
 
 impl<T> Histogram<T> {
-    /// A histogram of nothing; allocates with the first value.
+    /// Creates an empty histogram. It does not allocate until the first value is recorded.
     pub fn new() -> Self {
         Self { counts: Vec::new(), total: 0, label: PhantomData }
     }
 
-    /// Counts a value once.
+    /// Records a value once.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Counts a value `times` times.
+    /// Records a value `times` times.
     pub fn record_n(&mut self, value: u64, times: u64) {
         if times == 0 {
             return;
@@ -49,12 +53,12 @@ impl<T> Histogram<T> {
         self.total = self.total.saturating_add(times);
     }
 
-    /// How many values were counted.
+    /// Returns the number of recorded values.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// The usual percentiles; all 0 when nothing was counted.
+    /// Returns the standard percentiles. All are 0 if the histogram is empty.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.total,
@@ -69,7 +73,7 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// The smallest recorded value that so many thousandths of all do not exceed, within a sixteenth of it.
+    /// Returns the `permille / 1000` quantile (nearest rank), with a relative error of at most 1/16.
     fn at_permille(&self, permille: u64) -> u64 {
         let rank = (u128::from(self.total) * u128::from(permille)).div_ceil(1000);
         let mut seen = 0;
@@ -89,14 +93,15 @@ impl<T> Default for Histogram<T> {
     }
 }
 
-/// Values below 16 have a bucket each. Of a larger one, the first four binary digits (1000 to 1111) and how many follow say which.
+/// Returns the bucket index of a value. Each value below 16 has its own bucket. For larger values, the index is derived
+/// from the four leading bits (1000 to 1111) and the number of remaining bits.
 fn bucket_of(value: u64) -> usize {
     let digits_after = value.checked_ilog2().unwrap_or(0).saturating_sub(BUCKET_BITS);
-    // At most 60 * 8 + 15.
+    // The result is at most 60 * 8 + 15, so the cast cannot truncate.
     (u64::from(digits_after) * BUCKETS + (value >> digits_after)) as usize
 }
 
-/// The value in the middle of a bucket; of an even number, the lower one.
+/// Returns the midpoint of a bucket, rounded down.
 fn middle_of(bucket: u64) -> u64 {
     if bucket < 2 * BUCKETS {
         return bucket;
@@ -106,10 +111,10 @@ fn middle_of(bucket: u64) -> u64 {
     (first_digits << digits_after) + ((1 << digits_after) - 1) / 2
 }
 
-/// Percentiles of what a histogram counted: `p5` is what 5 % of the values do not exceed.
+/// Percentiles of a histogram. For example, 5 % of the values are at most `p5`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PercentileStats {
-    /// How many values were counted.
+    /// Number of recorded values.
     pub samples: u64,
     pub p0_1: u64,
     pub p1: u64,
@@ -135,15 +140,15 @@ mod tests {
 
     use super::*;
 
-    /// What a percentile is, by sorting.
+    /// Computes the exact percentile of a sorted slice.
     fn exact(sorted: &[u64], permille: usize) -> u64 {
         sorted[(sorted.len() * permille).div_ceil(1000) - 1]
     }
 
     proptest! {
-        /// Values of every size: as many with one binary digit as with 64.
+        /// The generated values have uniformly distributed bit lengths, from 1 to 64.
         #[test]
-        fn percentiles_are_within_a_sixteenth_of_the_exact_ones(
+        fn percentile_error_is_at_most_one_sixteenth(
             mut values in prop::collection::vec((any::<u64>(), 0..64_u32).prop_map(|(value, shift)| value >> shift), 1..3000),
         ) {
             let mut histogram = Histogram::<()>::new();
@@ -151,19 +156,19 @@ mod tests {
             values.sort_unstable();
             let stats = histogram.percentile_stats();
             prop_assert_eq!(stats.samples, values.len() as u64);
-            let told = [
+            let reported = [
                 (1, stats.p0_1), (10, stats.p1), (50, stats.p5), (100, stats.p10),
                 (500, stats.p50), (900, stats.p90), (990, stats.p99), (999, stats.p99_9),
             ];
-            for (permille, told) in told {
+            for (permille, reported) in reported {
                 let exact = exact(&values, permille);
-                prop_assert!(told.abs_diff(exact) <= exact / 16, "{} permille: {} for {}", permille, told, exact);
+                prop_assert!(reported.abs_diff(exact) <= exact / 16, "{} permille: {} for {}", permille, reported, exact);
             }
         }
     }
 
     #[test]
-    fn buckets_follow_each_other_without_gap() {
+    fn buckets_are_contiguous() {
         let firsts = (0..8).chain((0..=60).flat_map(|shift| (8..16_u64).map(move |digits| digits << shift)));
         for (bucket, first) in firsts.enumerate() {
             assert_eq!(bucket_of(first), bucket);
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn many_at_once_are_as_many_one_by_one() {
+    fn record_n_equals_repeated_record() {
         let (mut at_once, mut one_by_one) = (Histogram::<()>::new(), Histogram::new());
         at_once.record_n(u64::MAX, 0);
         assert_eq!(at_once, one_by_one);
@@ -185,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn more_values_than_can_be_counted_stay_the_most() {
+    fn counts_saturate() {
         let mut histogram = Histogram::<()>::new();
         histogram.record_n(7, u64::MAX);
         histogram.record_n(9, u64::MAX);

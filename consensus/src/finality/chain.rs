@@ -1,4 +1,4 @@
-//! A validator's view of the chain: from ordered and executed to final.
+//! Finality tracking for validators: votes on executed blocks and finalises them on a quorum.
 
 mod action;
 mod admission;
@@ -17,18 +17,19 @@ use super::refusals::Refusals;
 use super::retry::Retry;
 use super::suspects::Suspects;
 use super::tip::FinalTip;
-use super::vote_book::{Added, Subject, VoteBook, votes_of};
+use super::vote_set::{Added, Subject, VoteSet, votes_of};
 
-/// Most blocks that may be executed and not final.
+/// Maximum number of executed blocks awaiting finality.
 pub const MAX_UNFINAL: usize = 64;
-/// Heights above the final tip for which votes and certificates are kept.
+/// Votes and certificates are accepted up to this many heights above the last final block.
 pub const VOTE_WINDOW: u64 = 64;
-/// Final heights for which votes and certificates are kept, to answer peers and to notice late
-/// double votes.
+/// Number of recent final blocks whose votes and certificates are kept. The tracker uses them to serve peers and to
+/// detect late double votes.
 pub const RECENT_FINALS: usize = 64;
-/// A vote waits while its block's time is further ahead of the local clock than this, ms.
+/// Maximum allowed clock skew for block timestamps, in ms. If a timestamp is further ahead of the local clock, the
+/// validator delays its vote until the timestamp is within this limit.
 pub const MAX_AHEAD_MS: u64 = 2_000;
-/// Heights asked for at one time.
+/// Maximum number of heights for which votes are requested at once.
 pub const REQUEST_HEIGHTS: usize = 32;
 
 #[derive(Clone, Debug)]
@@ -47,19 +48,20 @@ struct Final {
     certificate: Certificate,
 }
 
-/// Follows ordered blocks, votes for them in order, and finds out when they are final.
+/// Sans-IO state machine that votes for ordered blocks in height order and detects when they become final.
 ///
-/// Signatures are verified *here*, after the cheap checks and never twice: callers hand in what came
-/// from the network as it is. Level 1: safe with at most f liars; a divergence halts.
+/// Callers may pass in unverified messages from the network. The tracker runs the cheap checks first and then verifies
+/// each signature once. The protocol has a single voting phase. It is safe while fewer than a third of the validators
+/// are Byzantine, and it halts if validators' execution results diverge.
 #[derive(Debug)]
 pub struct ChainTracker {
     config: TrackerConfig,
-    /// Equal votes that make a certificate.
+    /// Number of matching votes needed for a certificate.
     quorum: usize,
     tip: FinalTip,
     unfinal: VecDeque<Unfinal>,
     recent: VecDeque<Final>,
-    book: VoteBook,
+    vote_set: VoteSet,
     certificates: BTreeMap<Height, Certificate>,
     suspects: Suspects,
     refusals: Refusals,
@@ -67,14 +69,15 @@ pub struct ChainTracker {
     voting: bool,
     halt: HaltLatch,
     applied: u64,
-    /// Ordered blocks that would extend the chain but which execution refused: if one is certified
-    /// all the same, this node diverged. Unfinal heights only.
+    /// Headers of ordered blocks that have the right parent but failed local execution, by height. If one of them is
+    /// certified anyway, this node has diverged. Entries are removed when their height becomes final.
     refused: BTreeMap<Height, Header>,
 }
 
 impl ChainTracker {
-    /// A tracker on the last final block. After a restart the Raft log brings the unfinal blocks
-    /// again; their votes are asked for again and the sign-log allows the identical ones.
+    /// Creates a tracker that starts at the last final block. After a restart, Raft replays the blocks that are not
+    /// final yet, and the tracker asks the caller to sign their votes again. The sign-log allows this because the votes
+    /// are identical to the earlier ones.
     pub fn new(config: TrackerConfig, tip: FinalTip) -> Self {
         let voting = config.own.is_some_and(|own| config.validators.get(own).is_some());
         let suspects = Suspects::new(config.validators.len());
@@ -85,7 +88,7 @@ impl ChainTracker {
             tip,
             unfinal: VecDeque::new(),
             recent: VecDeque::new(),
-            book: VoteBook::default(),
+            vote_set: VoteSet::default(),
             certificates: BTreeMap::new(),
             suspects,
             refusals: Refusals::default(),
@@ -97,19 +100,19 @@ impl ChainTracker {
         }
     }
 
-    /// Plants a mistake; for tests of the checks.
+    /// Injects a protocol bug, so that tests can verify that their invariant checks detect it.
     pub fn plant(&mut self, mistake: Mistake) {
         if mistake == Mistake::SmallQuorum {
             self.quorum = self.config.validators.len().div_ceil(3);
         }
     }
 
-    /// Resumes a halt that was written before a restart.
+    /// Restores a halt that was persisted before a restart.
     pub fn resume_halt(&mut self, report: HaltReport) {
         self.halt.latch(report);
     }
 
-    /// A block was ordered, re-verified and executed here: it extends the last executed one.
+    /// Handles a block that was ordered, verified and executed locally. The block must extend the last executed block.
     pub fn on_executed(
         &mut self,
         now: TimeMs,
@@ -143,7 +146,8 @@ impl ChainTracker {
         Ok(actions)
     }
 
-    /// An ordered entry that changed nothing. Its header, if it has one, may be evidence.
+    /// Handles an ordered entry that did not change the state. If the entry has a block header, the tracker checks it
+    /// for equivocation.
     pub fn on_noop(&mut self, now: TimeMs, position: u64, signed: Option<SignedHeader>) -> Vec<ChainAction> {
         self.applied = self.applied.max(position);
         let Some(signed) = signed.filter(|_| !self.halt.is_halted()) else { return Vec::new() };
@@ -158,23 +162,24 @@ impl ChainTracker {
         actions
     }
 
-    /// The caller recorded and signed a vote that `SignAndSendVote` asked for.
+    /// Adds this validator's own vote. The caller passes it in after recording and signing it in response to
+    /// `SignAndSendVote`.
     pub fn on_signed(&mut self, now: TimeMs, vote: SignedVote) -> Vec<ChainAction> {
         let asked = self.unfinal.iter().find(|block| block.header.height == vote.vote.height);
         let ours = asked.is_some_and(|block| block.asked && self.vote_for(block).as_ref() == Some(&vote.vote));
         if self.halt.is_halted() || !ours {
             return Vec::new();
         }
-        self.book.add(vote);
+        self.vote_set.add(vote);
         self.advance(now)
     }
 
-    /// The sign-log refused: this validator follows without voting until it is made anew.
+    /// Stops voting after the sign-log refused a vote. The tracker keeps following the chain, but never votes again.
     pub fn stop_voting(&mut self) {
         self.voting = false;
     }
 
-    /// A vote arrived from peer `from`, whose it need not be.
+    /// Handles a vote received from peer `from`, which is not necessarily the signer.
     pub fn on_vote(&mut self, now: TimeMs, from: NodeId, signed: SignedVote) -> Vec<ChainAction> {
         if self.halt.is_halted() {
             return Vec::new();
@@ -193,7 +198,7 @@ impl ChainTracker {
         if Some(vote.validator) == self.config.own {
             actions.push(ChainAction::OwnVoteSeen { vote });
         }
-        self.book.add(signed);
+        self.vote_set.add(signed);
         if height <= self.tip.height {
             actions.extend(self.report_refuted(height));
         }
@@ -201,7 +206,7 @@ impl ChainTracker {
         actions
     }
 
-    /// A certificate arrived from peer `from`.
+    /// Handles a certificate received from peer `from`.
     pub fn on_certificate(&mut self, now: TimeMs, from: NodeId, certificate: Certificate) -> Vec<ChainAction> {
         if self.halt.is_halted() {
             return Vec::new();
@@ -222,13 +227,13 @@ impl ChainTracker {
             return actions;
         }
         for signed in votes_of(&certificate) {
-            match self.book.compare(&signed.vote) {
+            match self.vote_set.compare(&signed.vote) {
                 Added::Duplicate => {}
                 Added::New => {
                     if Some(signed.vote.validator) == self.config.own {
                         actions.push(ChainAction::OwnVoteSeen { vote: signed.vote });
                     }
-                    self.book.add(signed);
+                    self.vote_set.add(signed);
                 }
                 Added::Conflict(first) => actions.extend(self.on_double_vote(now, *first, signed)),
             }
@@ -240,7 +245,8 @@ impl ChainTracker {
         actions
     }
 
-    /// Time went on: releases votes that waited for their block's time, asks again for lost votes.
+    /// Runs the timers. Casts votes that were delayed because the block's timestamp was in the future, and retries
+    /// requests for missing votes.
     pub fn tick(&mut self, now: TimeMs) -> Vec<ChainAction> {
         if self.halt.is_halted() {
             return Vec::new();
@@ -253,7 +259,7 @@ impl ChainTracker {
         actions
     }
 
-    /// When `tick` has something to do by itself.
+    /// Returns when `tick` must be called next.
     pub fn next_wakeup(&self) -> Option<TimeMs> {
         if self.halt.is_halted() {
             return None;
@@ -264,60 +270,60 @@ impl ChainTracker {
         retry.into_iter().chain(delayed).min()
     }
 
-    /// What to answer a peer's request for votes.
+    /// Returns the response to a peer's request for the votes at `height`.
     pub fn answer(&self, height: Height) -> VoteAnswer {
         match self.certificate_at(height) {
             Some(certificate) => VoteAnswer::Certificate(Box::new(certificate.clone())),
-            None => VoteAnswer::Votes(self.book.at(height).copied().collect()),
+            None => VoteAnswer::Votes(self.vote_set.at(height).copied().collect()),
         }
     }
 
-    /// What it was made for.
+    /// Returns the tracker's configuration.
     pub fn config(&self) -> &TrackerConfig {
         &self.config
     }
 
-    /// Last final block.
+    /// Returns the last final block.
     pub fn tip(&self) -> &FinalTip {
         &self.tip
     }
 
-    /// Height and id of the last executed block, final or not.
+    /// Returns the height and id of the last executed block, which may not be final.
     pub fn executed_tip(&self) -> (Height, Hash) {
         self.unfinal.back().map_or((self.tip.height, self.tip.block), |last| (last.header.height, last.block))
     }
 
-    /// Executed blocks that are not final.
+    /// Returns the number of executed blocks that are not final yet.
     pub fn unfinal(&self) -> usize {
         self.unfinal.len()
     }
 
-    /// Whether another block may be executed.
+    /// Returns whether another block may be executed without exceeding `MAX_UNFINAL`.
     pub fn has_room(&self) -> bool {
         self.unfinal.len() < MAX_UNFINAL
     }
 
-    /// Highest Raft log index applied through this tracker.
+    /// Returns the Raft log index of the last entry passed to this tracker.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// Whether this node votes.
+    /// Returns whether this node is voting.
     pub fn is_voting(&self) -> bool {
         self.voting && !self.halt.is_halted()
     }
 
-    /// Whether a certificate for this height is known here.
+    /// Returns whether the tracker holds a certificate for this height.
     pub fn is_certified(&self, height: Height) -> bool {
         self.certificate_at(height).is_some()
     }
 
-    /// The report, once halted.
+    /// Returns the halt report if the tracker has halted.
     pub fn halted(&self) -> Option<&HaltReport> {
         self.halt.report()
     }
 
-    /// What was refused, by peer and reason.
+    /// Returns the counts of rejected messages by peer and reason.
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }
@@ -333,7 +339,8 @@ impl ChainTracker {
                 actions.extend(self.halt(now, HaltCause::ExecutionDiverged, subject.height, vec![evidence]));
                 return actions;
             }
-            // Somebody else's certificate: this node is behind and asks on at once.
+            // A certificate from a peer means that this node is behind. Shorten the delay before it requests the votes
+            // for the next heights.
             if self.certificates.contains_key(&subject.height) {
                 self.retry.follow_up(now);
             } else {
@@ -347,9 +354,9 @@ impl ChainTracker {
             return actions;
         }
         if let Some(height) = self.unfinal.front().map(|front| front.header.height)
-            && self.book.is_hopeless(height, &self.config.validators)
+            && self.vote_set.is_split(height, &self.config.validators)
         {
-            let mut evidence = vec![Evidence::NoQuorum { votes: self.book.at(height).copied().collect() }];
+            let mut evidence = vec![Evidence::NoQuorum { votes: self.vote_set.at(height).copied().collect() }];
             evidence.extend_from_slice(self.suspects.proofs());
             actions.extend(self.halt(now, HaltCause::NoQuorum, height, evidence));
             return actions;
@@ -376,12 +383,13 @@ impl ChainTracker {
         let mut actions = vec![ChainAction::Finalize { height, certificate }];
         actions.extend(self.report_refuted(height));
         let oldest = self.recent.front().map_or(height, |oldest| oldest.height);
-        self.book.prune_below(oldest);
+        self.vote_set.prune_below(oldest);
         self.suspects.prune_below(oldest);
         actions
     }
 
-    /// Only while nothing was executed at that height: otherwise `advance` compares.
+    /// Returns evidence of divergence if the validators certified a block that local execution rejected. If this node
+    /// executed a block at that height, this returns `None` and `advance` compares the results instead.
     fn refused_but_certified(&self) -> Option<Evidence> {
         let height = self.tip.height.next();
         let header = self.refused.get(&height).filter(|_| self.unfinal.is_empty())?;
@@ -390,8 +398,8 @@ impl ChainTracker {
         same.then_some(Evidence::RefutedCertificate { certificate, header: *header, own: None })
     }
 
-    /// Votes go out strictly in order: for a block whose parent this validator voted for, or which
-    /// became final without its vote.
+    /// Returns the votes to sign now, in strict height order. This validator votes for a block only if it has voted for
+    /// the parent or the parent is already final.
     fn due_votes(&mut self, now: TimeMs) -> Vec<ChainAction> {
         let mut actions = Vec::new();
         if !self.voting {

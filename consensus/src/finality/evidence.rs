@@ -1,4 +1,4 @@
-//! Proof of misbehaviour, checkable by whoever knows the validator set.
+//! Evidence of validator misbehaviour. Verifying it requires only the validator set and the chain context.
 
 use std::collections::BTreeSet;
 
@@ -9,68 +9,70 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Height, NodeId};
 
 use super::suspects::HeaderKey;
-use super::vote_book::Subject;
+use super::vote_set::Subject;
 
-/// Largest encoded evidence, bytes: two certificates of the largest validator set fit many times.
+/// Maximum size of encoded evidence, in bytes. This is many times the size of two certificates of the largest validator
+/// set.
 pub const MAX_EVIDENCE_BYTES: usize = 64 * 1024;
 
-/// What somebody did wrong, with everything needed to check it.
+/// Evidence of equivocation or diverging execution, including the signed messages needed to verify it.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Evidence {
-    /// Two different votes of one validator for one (phase, epoch, round, height).
+    /// Two different votes by one validator for the same (phase, epoch, round, height).
     DoubleVote { first: SignedVote, second: SignedVote },
-    /// Two different headers of one proposer for one (epoch, round, term, height).
+    /// Two different headers by one proposer for the same (epoch, round, term, height).
     DoubleHeader { first: SignedHeader, second: SignedHeader },
-    /// A vote for a block with a commitment that re-execution gives differently.
+    /// A vote whose commitment differs from the one computed by the reporting node.
     RefutedVote {
         vote: SignedVote,
-        /// What the reporter computed.
+        /// The commitment computed by the reporting node.
         own: Commitment,
     },
-    /// A certificate over a block or a commitment that the reporter's execution refutes.
+    /// A certificate whose block or commitment differs from the reporting node's execution result.
     RefutedCertificate {
         certificate: Certificate,
-        /// Header the reporter holds at that height.
+        /// The reporting node's header at the certificate's height.
         header: Header,
-        /// What the reporter computed; `None` if its execution refused the block.
+        /// The commitment computed by the reporting node, or `None` if that node rejected the block during execution.
         own: Option<Commitment>,
     },
-    /// Two valid certificates for different things at one height.
+    /// Two valid certificates for different blocks or commitments at the same height.
     ConflictingFinals { first: Certificate, second: Certificate },
-    /// Votes of one height so divided that none can reach the quorum.
+    /// A split vote: no result at this height can reach a quorum any more.
     NoQuorum { votes: Vec<SignedVote> },
 }
 
-/// How far a piece of evidence goes by itself.
+/// Indicates whether evidence is conclusive on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// The signatures alone prove it.
+    /// The signatures alone prove the misbehaviour.
     Complete,
-    /// Signatures are sound; who is right shows only by executing the block again. No penalty
-    /// before two independent re-executions, since memory errors happen.
+    /// The signatures are valid, but the block must be re-executed to find out which result is correct. A hardware
+    /// memory error can also cause a wrong result, so a validator is penalised only after two independent re-executions
+    /// confirm the fault.
     NeedsExecution,
 }
 
-/// The outcome of checking evidence.
+/// The result of verifying evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Validators it speaks against.
+    /// The validators implicated by the evidence.
     pub culprits: Vec<NodeId>,
-    /// How far it goes.
+    /// Whether the evidence is conclusive on its own.
     pub proof: Proof,
 }
 
-/// Why evidence is none.
+/// Error returned for invalid evidence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvidenceError {
-    /// A signature or certificate does not check.
-    #[error("evidence refused: {what} is not valid in this validator set")]
+    /// A signature or certificate failed verification.
+    #[error("invalid evidence: {what} is not valid for this validator set")]
     Unsigned { what: &'static str },
-    /// The two things are not for the same key.
-    #[error("evidence refused: {what} are not about the same validator and height")]
+    /// The messages are not for the same validator and height.
+    #[error("invalid evidence: {what} are not for the same validator and height")]
     Unrelated { what: &'static str },
-    /// The two things do not contradict one another.
-    #[error("evidence refused: {what} do not contradict one another")]
+    /// The messages do not conflict.
+    #[error("invalid evidence: {what} do not conflict")]
     NoContradiction { what: &'static str },
 }
 
@@ -84,8 +86,8 @@ impl From<Equivocation> for Evidence {
 }
 
 impl Evidence {
-    /// The pairs of statements it shows of which only one may be signed, as the ledger punishes them: two certificates of one place
-    /// hold two votes of everybody in both.
+    /// Converts this evidence to slashable equivocations for the ledger. Two conflicting certificates yield one
+    /// equivocation for each validator that signed both, provided that their phase, epoch, round and height match.
     #[must_use]
     pub fn equivocations(&self) -> Vec<Equivocation> {
         match self {
@@ -116,17 +118,18 @@ impl Evidence {
         }
     }
 
-    /// Canonical bytes, for files and the wire.
+    /// Returns the canonical encoding, used on disk and on the wire.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }
 
-    /// Strict decoding, at most `MAX_EVIDENCE_BYTES`. Checks no signature: call `verify`.
+    /// Decodes evidence from its canonical encoding, which may be at most `MAX_EVIDENCE_BYTES` long. Does not check
+    /// signatures; call `verify` for that.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         codec::decode(bytes, MAX_EVIDENCE_BYTES)
     }
 
-    /// Checks the evidence by itself and says against whom it speaks.
+    /// Verifies the evidence and returns the implicated validators. Does not execute any blocks.
     pub fn verify(&self, set: &ValidatorSet, context: &ChainContext) -> Result<Finding, EvidenceError> {
         match self {
             Self::DoubleVote { first, second } => double_vote(first, second, set, context),
@@ -190,7 +193,8 @@ fn conflicting_finals(
     let other = certified(second, set, context)?;
     related(one.height == other.height, WHAT)?;
     contradiction(one.block != other.block || one.commitment != other.commitment, WHAT)?;
-    // Who signed both in one round is convicted; across rounds (level 2) nobody is by this alone.
+    // Signing both certificates in the same round is equivocation. Signing them in different rounds does not prove
+    // misbehaviour on its own.
     let signers: BTreeSet<NodeId> = first.signatures.iter().map(|one| one.node).collect();
     let same_round = one.key() == other.key();
     let both = second.signatures.iter().map(|one| one.node);
@@ -214,7 +218,7 @@ fn no_quorum(votes: &[SignedVote], set: &ValidatorSet, context: &ChainContext) -
     Ok(Finding { culprits: Vec::new(), proof: Proof::NeedsExecution })
 }
 
-/// Checks that a validator of the set signed the vote, for this chain.
+/// Verifies that the vote is for this chain and signed by a validator in the set.
 pub(super) fn signed_vote(
     signed: &SignedVote,
     set: &ValidatorSet,
@@ -225,7 +229,7 @@ pub(super) fn signed_vote(
     sound.then_some(()).ok_or(EvidenceError::Unsigned { what: "a vote" })
 }
 
-/// Checks that its proposer, a validator of the set, signed the header, for this chain.
+/// Verifies that the header is for this chain and signed by its proposer, which must be in the set.
 pub(super) fn signed_header(
     signed: &SignedHeader,
     set: &ValidatorSet,
@@ -249,7 +253,8 @@ fn contradiction(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
     holds.then_some(()).ok_or(EvidenceError::NoContradiction { what })
 }
 
-/// What a proposer may propose once only.
+/// Returns the header's position: (height, epoch, round, term, proposer). A proposer may sign at most one header per
+/// position.
 pub(super) fn header_key(header: &Header) -> HeaderKey {
     (header.height, header.epoch, header.round, header.term, header.proposer)
 }

@@ -1,4 +1,4 @@
-//! The halted state: entered once, left only by operators.
+//! Chain halts and halt reports. Only operators can resume a halted chain.
 
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
@@ -6,66 +6,66 @@ use serde::{Deserialize, Serialize};
 
 use super::evidence::Evidence;
 
-/// What operators type to let a halted chain go on.
+/// The command that operators run to resume a halted chain.
 pub const RECOVER_COMMAND: &str = "mesh30k node recover";
-/// Stands in the sentence until it is said what does not hold.
-const UNNAMED: &str = "the books do not balance";
-/// Most pieces of evidence a report carries.
+/// Placeholder in the halt message. `invariant_violated` replaces it with a description of the violated invariant.
+const INVARIANT_PLACEHOLDER: &str = "unspecified invariant";
+/// Maximum number of evidence items in a report.
 pub const MAX_REPORT_EVIDENCE: usize = 32;
 
-/// Why the chain stopped on this node.
+/// The reason that the chain halted on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HaltCause {
-    /// A certificate contradicts what this node executed.
+    /// A certificate contradicts this node's execution result.
     ExecutionDiverged,
-    /// The votes of one height can no longer reach a quorum.
+    /// The votes at one height can no longer reach a quorum.
     NoQuorum,
-    /// Two different things were certified at one height.
+    /// Two different blocks or results were certified at the same height.
     ConflictingFinals,
-    /// Proof against as many validators as could fork the chain.
+    /// Enough validators have provably equivocated to fork the chain.
     TooManyOffenders,
-    /// A block as this node executed it does not keep the books.
-    BooksBroken,
+    /// Executing a block on this node violated a ledger invariant.
+    InvariantViolated,
 }
 
-/// What a halted node writes to disk and answers with. Serialises to JSON; the evidence is in hex of
-/// its canonical bytes, so that a program can check it again.
+/// Describes why the chain halted. A halted node persists this report and serves it as JSON. The evidence is included
+/// as hex-encoded canonical bytes, so that tools can verify it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HaltReport {
     pub cause: HaltCause,
-    /// One sentence for people: what happened, at which height, who is responsible, what to do.
+    /// Human-readable summary: the cause, the height, the responsible validators and the recovery steps.
     pub sentence: String,
     /// Genesis hash of the chain.
     pub genesis: Hash,
-    /// Last final height: where a restart begins.
+    /// Last final height, from which recovery starts.
     pub final_height: Height,
-    /// Last final block.
+    /// Id of the last final block.
     pub final_block: Hash,
-    /// Height of the divergence.
+    /// Height at which the fault was detected.
     pub height: Height,
-    /// Local time of the halt, Unix ms.
+    /// Local time of the halt, in Unix ms.
     pub halted_at: TimeMs,
-    /// The node that reports; `None` for one that has no number yet.
+    /// The reporting node, or `None` if it has no node id yet.
     pub reporter: Option<NodeId>,
-    /// Validators the evidence names.
+    /// The validators implicated by the evidence.
     pub culprits: Vec<NodeId>,
-    /// Evidence, canonical bytes in hex, at most `MAX_REPORT_EVIDENCE` pieces.
+    /// Hex-encoded canonical evidence, at most `MAX_REPORT_EVIDENCE` items.
     pub evidence_hex: Vec<String>,
 }
 
-/// What is final on the reporting node.
+/// The state of the reporting node at the time of a halt.
 #[derive(Clone, Copy, Debug)]
 pub struct HaltContext<'a> {
     pub context: &'a ChainContext,
-    /// Last final height and block.
+    /// Height and id of the last final block.
     pub last_final: (Height, Hash),
     pub reporter: Option<NodeId>,
     pub now: TimeMs,
 }
 
 impl HaltReport {
-    /// Composes the report.
+    /// Creates a report, including its human-readable summary.
     pub fn new(
         cause: HaltCause,
         height: Height,
@@ -90,26 +90,26 @@ impl HaltReport {
         }
     }
 
-    /// A block that does not keep the books here: what does not hold, in words.
-    pub fn books_broken(height: Height, what: &str, at: &HaltContext<'_>) -> Self {
-        let mut report = Self::new(HaltCause::BooksBroken, height, Vec::new(), &[], at);
-        report.sentence = report.sentence.replace(UNNAMED, what);
+    /// Creates a report for a block that violated a ledger invariant. `what` describes the violation.
+    pub fn invariant_violated(height: Height, what: &str, at: &HaltContext<'_>) -> Self {
+        let mut report = Self::new(HaltCause::InvariantViolated, height, Vec::new(), &[], at);
+        report.sentence = report.sentence.replace(INVARIANT_PLACEHOLDER, what);
         report
     }
 
-    /// The evidence, decoded; pieces that do not decode are left out.
+    /// Decodes the evidence, skipping items that fail to decode.
     pub fn evidence(&self) -> Vec<Evidence> {
         let bytes = self.evidence_hex.iter().filter_map(|hex| from_hex(hex));
         bytes.filter_map(|bytes| Evidence::decode(&bytes).ok()).collect()
     }
 }
 
-/// Latches the first halt: later ones do not replace it.
+/// Holds the first halt report. Later reports do not replace it.
 #[derive(Clone, Debug, Default)]
 pub struct HaltLatch(Option<Box<HaltReport>>);
 
 impl HaltLatch {
-    /// Latches; false if it was latched before.
+    /// Stores the report. Returns `false` and keeps the existing report if already halted.
     pub fn latch(&mut self, report: HaltReport) -> bool {
         let first = self.0.is_none();
         if first {
@@ -118,7 +118,7 @@ impl HaltLatch {
         first
     }
 
-    /// The report, if halted.
+    /// Returns the report if halted.
     pub fn report(&self) -> Option<&HaltReport> {
         self.0.as_deref()
     }
@@ -139,43 +139,54 @@ fn sentence(
     let named = names(culprits);
     let what = match cause {
         HaltCause::ExecutionDiverged => format!(
-            "{this} executed block {height} with another result than the certified one: its state or its build is \
-             faulty, or {named} certified a wrong result"
+            "the result of executing block {height} on {this} differs from the certified result. Either this \
+             node's state or build is faulty, or {named} certified a wrong result"
         ),
-        HaltCause::NoQuorum => format!("the votes for block {height} are so divided that no result can be certified"),
+        HaltCause::NoQuorum => format!("the votes for block {height} are split and no result can reach a quorum"),
         HaltCause::ConflictingFinals => {
-            format!("two different blocks or results were certified at height {height}; {named} signed both")
+            format!("two different blocks or results were certified at height {height}, and {named} signed both")
         }
         HaltCause::TooManyOffenders => {
-            format!("there is proof against {named}, which are as many validators as can fork the chain")
+            format!(
+                "{named} signed conflicting votes or headers (double signing), and that many faulty validators \
+                 can fork the chain"
+            )
         }
-        HaltCause::BooksBroken => format!(
-            "block {height} as {this} executes it breaks a rule that must always hold ({UNNAMED}): a defect of this build or damage to \
-             its state, not a validator's doing, and nothing of the block was kept"
+        HaltCause::InvariantViolated => format!(
+            "executing block {height} on {this} violated a ledger invariant ({INVARIANT_PLACEHOLDER}), so the node \
+             discarded the block. The cause is a defect of this build or damage to its state, not validator \
+             misbehaviour"
         ),
     };
     let next = match cause {
-        HaltCause::ConflictingFinals | HaltCause::TooManyOffenders => "a new chain id and a final block to start from",
-        HaltCause::ExecutionDiverged => {
-            "re-execute it from the last final state, then either replace this node or restart the round"
+        HaltCause::ConflictingFinals | HaltCause::TooManyOffenders => {
+            "this chain cannot be resumed. The operators must choose a final block, export the state at that \
+             block, and start a new network with a new chain id."
         }
-        HaltCause::NoQuorum => "a fixed build, or a new round that leaves the block out",
-        HaltCause::BooksBroken => {
-            "install a fixed build, or, if other nodes went on, move this node's data away and join as a new node; where all \
-             halted, sign a new round that leaves the block out"
+        HaltCause::ExecutionDiverged => {
+            "to find out which result is correct, re-execute the block from the last final state. If this \
+             node is wrong, replace it. If the certified result is wrong, the operators must restart the \
+             chain."
+        }
+        HaltCause::NoQuorum => {
+            "to resume, the operators must either install a build that fixes the disagreement, or \
+             restart the chain in a new round that leaves the block out."
+        }
+        HaltCause::InvariantViolated => {
+            "to resume, install a build that fixes the defect. Alternatively, if the other nodes are still \
+             running, move this node's data directory away and join as a new node. If all nodes halted, the \
+             operators can restart the chain in a new round that leaves the block out."
         }
     };
-    let is_local = matches!(cause, HaltCause::ExecutionDiverged | HaltCause::BooksBroken);
-    let sign = if is_local { "operators should" } else { "operators have to sign" };
     format!(
-        "The chain is halted here after final block {final_height}: {what}. To go on, {sign} {next}: see `{RECOVER_COMMAND}` and \
-         docs/operating/recovery.md."
+        "The chain is halted here after final block {final_height}: {what}; {next} For the recovery procedure, see \
+         `{RECOVER_COMMAND}` and docs/guides/recovery.md."
     )
 }
 
 fn names(nodes: &[NodeId]) -> String {
     match nodes {
-        [] => "no single validator".to_owned(),
+        [] => "unidentified validators".to_owned(),
         [one] => format!("validator {one}"),
         many => {
             let list: Vec<String> = many.iter().map(ToString::to_string).collect();

@@ -1,12 +1,12 @@
-//! Mistakes a test plants in the real code, to show that its checks would see them.
+//! Fault injection for tests. Each injected protocol bug must be detected by the invariant checks.
 
-/// A protocol mistake. Production code names none of them: a test reads the source to make sure.
+/// An injectable protocol bug. A test scans the source to ensure that production code never enables one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
-    /// A certificate needs only as many votes as one more than may lie, n/3 rounded up, instead of 2n/3.
+    /// Accepts a certificate signed by one third of the validators (rounded up) instead of two thirds.
     SmallQuorum,
-    /// A new leader proposes before it has applied what its predecessors left in the log.
+    /// A new leader proposes before it has applied the log entries of earlier terms.
     EarlyLeader,
-    /// A final block's state and the note of which block is final are two writes instead of one.
+    /// Commits a final block non-atomically: the state and the last-final-block record are written separately.
     TornCommit,
 }

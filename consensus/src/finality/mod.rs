@@ -1,9 +1,28 @@
-//! Level 1 finality: one vote per height, certificates, halt on divergence. Pure but for the
-//! sign-log's file: inputs and the time go in, actions come out.
+//! Block finality: turns ordered blocks into blocks certified by a validator quorum.
 //!
-//! What it promises. Under crashes: safe and live while a quorum runs. With at most f = ceil(n/3) - 1
-//! liars: safe; a lie may stop the chain at its last final block, with evidence, until operators
-//! restart it. Attribution needs the evidence to reach one honest node.
+//! Raft tolerates crashes but not Byzantine faults, so an ordered block is not final yet. Each validator executes the
+//! block and signs one vote for the result. A quorum of matching votes forms a certificate, which any node that knows
+//! the validator set can verify. The project calls this single-phase protocol "level 1 finality".
+//!
+//! # Main types
+//!
+//! - [`Proposer`] decides when the Raft leader proposes a block.
+//! - [`ChainTracker`] runs on validators. It asks its caller to sign a vote for each executed block, collects the votes
+//!   of peers and finalises blocks.
+//! - [`SignLog`] records each vote durably before it is signed, which prevents double signing across restarts.
+//! - [`Observer`] runs on non-voting nodes. It applies certified blocks in order and fetches missing ones.
+//! - [`snapshot`] transfers certified state to joining nodes.
+//! - [`Evidence`] proves misbehaviour, and [`HaltReport`] explains why the chain halted.
+//!
+//! Apart from the sign-log's file, the module is sans-IO: the caller passes in messages and the current time, and
+//! performs the returned actions.
+//!
+//! # Guarantees
+//!
+//! - With crash faults only, the chain is safe, and it is live while a quorum is running.
+//! - While fewer than a third of the validators are Byzantine, the chain is safe but may halt. It then stays at its
+//!   last final block and keeps the evidence until operators restart it.
+//! - A misbehaving validator is identified only if the evidence reaches at least one honest node.
 
 pub mod chain;
 pub mod evidence;
@@ -19,7 +38,7 @@ mod sign_record;
 pub mod snapshot;
 mod suspects;
 mod tip;
-pub mod vote_book;
+pub mod vote_set;
 
 pub use chain::{ChainAction, ChainError, ChainTracker, TrackerConfig, VoteAnswer};
 pub use evidence::{Evidence, EvidenceError, Finding, Proof};
@@ -30,4 +49,4 @@ pub use proposer::{Decision, Proposer, ProposerView};
 pub use refusals::{Refusal, Refusals};
 pub use sign_log::{Recorded, SignLog, SignLogError, SignLogExpectation, TermKey, VoteKey};
 pub use tip::FinalTip;
-pub use vote_book::{Subject, VoteBook};
+pub use vote_set::{Subject, VoteSet};

@@ -1,4 +1,4 @@
-//! A node that does not vote: certified blocks in any order in, one after the other out.
+//! Block sync for non-voting nodes: accepts certified blocks in any order and applies them in height order.
 
 use std::collections::BTreeMap;
 
@@ -12,42 +12,43 @@ use super::halt::{HaltCause, HaltContext, HaltLatch, HaltReport};
 use super::refusals::{Refusal, Refusals};
 use super::retry::Retry;
 use super::tip::FinalTip;
-use super::vote_book::Subject;
+use super::vote_set::Subject;
 
-/// Heights above the tip for which headers and certificates are kept.
+/// Headers and certificates are buffered up to this many heights above the tip.
 pub const HEADER_WINDOW: u64 = 256;
-/// Heights above the tip for which bodies are kept: at most 32 blocks of 1,000 transactions.
+/// Block bodies are buffered up to this many heights above the tip. The buffer therefore holds at most 32 blocks of
+/// 1,000 transactions each.
 pub const BODY_WINDOW: u64 = 32;
-/// Most blocks asked for at one time.
+/// Maximum number of blocks per request.
 pub const MAX_RANGE: u64 = BODY_WINDOW;
-/// A missing header is asked for only after this time, ms: gossip often arrives out of order.
+/// Delay before a missing header is requested, in ms. Gossip often arrives out of order.
 pub const GAP_GRACE_MS: u64 = 50;
 
-/// What the caller has to do. In order.
+/// An action that the caller must perform. Actions must be performed in the order returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObserverAction {
     /// Execute and commit the block, then call `on_applied` or `on_refused`.
     Apply {
-        /// The block; its body belongs to its header.
+        /// The block to apply. Its body has been checked against its header.
         block: Box<Block>,
-        /// Its certificate, checked.
+        /// The block's verified certificate.
         certificate: Certificate,
     },
-    /// Fetch the body of one known header; give it back by `on_block`.
+    /// Fetch the body for a known header and pass the block to `on_block`.
     FetchBody {
         height: Height,
         block: Hash,
-        /// Counts from 0, for choosing peers.
+        /// Zero-based attempt number, used to choose peers.
         attempt: u32,
     },
-    /// Fetch blocks with certificates, `from` and `to` included; give them back by `on_block`.
+    /// Fetch the blocks `from..=to` with their certificates and pass each to `on_block`.
     FetchRange {
         from: Height,
         to: Height,
-        /// Counts from 0, for choosing peers.
+        /// Zero-based attempt number, used to choose peers.
         attempt: u32,
     },
-    /// Stop serving, keep the state, write the report. Nothing follows.
+    /// Stop serving requests, preserve the state and persist the report. No further actions follow.
     Halt { report: Box<HaltReport> },
 }
 
@@ -62,15 +63,18 @@ struct Entry {
 struct Wanted {
     from: Height,
     to: Height,
-    /// The single header whose body is missing.
+    /// The block id, if only one body is missing and its header is known.
     single: Option<Hash>,
-    /// Last height of the request in flight.
+    /// Highest height covered by the request in flight.
     asked: Option<Height>,
     retry: Retry,
 }
 
-/// Gap detection and catching up. Trusts certificates of the validator set it knows and its own
-/// execution; a difference between the two halts it. Of one epoch: the caller begins a new one for the next.
+/// Sans-IO state machine that follows the chain without voting, detects gaps and catches up.
+///
+/// The observer verifies each block's certificate and asks the caller to execute the block. It halts if the local
+/// result differs from the certified one. An observer covers one epoch; the caller creates a new one for the next
+/// epoch.
 #[derive(Debug)]
 pub struct Observer {
     context: ChainContext,
@@ -87,7 +91,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// An observer on a final block it has applied. `own` only names the reporter of a halt.
+    /// Creates an observer that starts at an applied final block. `own` is used only as the reporter in a halt report.
     pub fn new(context: ChainContext, validators: ValidatorSet, tip: FinalTip, own: Option<NodeId>) -> Self {
         Self {
             context,
@@ -103,12 +107,12 @@ impl Observer {
         }
     }
 
-    /// Resumes a halt that was written before a restart.
+    /// Restores a halt that was persisted before a restart.
     pub fn resume_halt(&mut self, report: HaltReport) {
         self.halt.latch(report);
     }
 
-    /// A header with its certificate was announced by `from`.
+    /// Handles a header and certificate announced by peer `from`.
     pub fn on_announcement(
         &mut self,
         now: TimeMs,
@@ -125,7 +129,7 @@ impl Observer {
         self.advance(now)
     }
 
-    /// A whole block with its certificate arrived from `from`: announced, or as the answer to a
+    /// Handles a full block and its certificate from peer `from`. The block may be an announcement or the response to a
     /// request.
     pub fn on_block(
         &mut self,
@@ -147,47 +151,47 @@ impl Observer {
         self.advance(now)
     }
 
-    /// The block of `Apply` was executed and committed, with this result.
+    /// Reports that the block from `Apply` was executed and committed, with commitment `own`.
     pub fn on_applied(&mut self, now: TimeMs, height: Height, own: Commitment) -> Vec<ObserverAction> {
         self.on_outcome(now, height, Some(own))
     }
 
-    /// Execution refused the block of `Apply`, although it is certified.
+    /// Reports that execution rejected the certified block from `Apply`.
     pub fn on_refused(&mut self, now: TimeMs, height: Height) -> Vec<ObserverAction> {
         self.on_outcome(now, height, None)
     }
 
-    /// Time went on: repeats requests.
+    /// Retries the requests that are due.
     pub fn tick(&mut self, now: TimeMs) -> Vec<ObserverAction> {
         if self.halt.is_halted() { Vec::new() } else { self.advance(now) }
     }
 
-    /// When `tick` has something to do by itself.
+    /// Returns when `tick` must be called next.
     pub fn next_wakeup(&self) -> Option<TimeMs> {
         self.wanted.filter(|_| !self.halt.is_halted()).map(|wanted| wanted.retry.next())
     }
 
-    /// Last applied block.
+    /// Returns the last applied block.
     pub fn tip(&self) -> &FinalTip {
         &self.tip
     }
 
-    /// Highest certified height seen: how far behind this node is.
+    /// Returns the highest certified height seen, which is the sync target.
     pub fn target(&self) -> Height {
         self.target
     }
 
-    /// The report, once halted.
+    /// Returns the halt report if the observer has halted.
     pub fn halted(&self) -> Option<&HaltReport> {
         self.halt.report()
     }
 
-    /// What was refused, by peer and reason.
+    /// Returns the counts of rejected messages by peer and reason.
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }
 
-    /// Headers held above the tip.
+    /// Returns the number of buffered headers above the tip.
     pub fn held(&self) -> usize {
         self.entries.len()
     }
@@ -196,7 +200,8 @@ impl Observer {
         match self.admit(header, certificate) {
             Ok(None) => None,
             Ok(Some((height, evidence))) => {
-                // Without the first certificate at hand it is one against our own execution.
+                // Proving a fork requires both certificates. If the observer has only the new one, it reports that the
+                // certificate contradicts local execution.
                 let cause = match evidence {
                     Evidence::ConflictingFinals { .. } => HaltCause::ConflictingFinals,
                     _ => HaltCause::ExecutionDiverged,
@@ -210,7 +215,8 @@ impl Observer {
         }
     }
 
-    /// `Some` is proof that two blocks were certified at that height.
+    /// Validates and buffers a certified header. Returns evidence if it conflicts with an earlier certificate for that
+    /// height.
     fn admit(&mut self, header: Header, certificate: Certificate) -> Result<Option<(Height, Evidence)>, Refusal> {
         let (height, subject) = (header.height, Subject::of_certificate(&certificate));
         if height < self.tip.height {
@@ -231,7 +237,8 @@ impl Observer {
             let first = self.entries.get(&height).map(|entry| entry.certificate.clone());
             let evidence = match first {
                 Some(first) => Evidence::ConflictingFinals { first, second: certificate },
-                // The tip's own certificate is with the caller; its result is enough to refute this one.
+                // The observer does not keep the certificate of its last applied block. That block's id and commitment
+                // are enough to show that the new certificate conflicts with it.
                 None => Evidence::RefutedCertificate { certificate, header, own: None },
             };
             return Ok(Some((height, evidence)));
@@ -249,7 +256,7 @@ impl Observer {
         if height.0 > self.tip.height.0.saturating_add(BODY_WINDOW) {
             return Err(Refusal::TooFarAhead);
         }
-        // Unknown here: its announcement was refused and counted just before.
+        // If the header is not buffered, `take` has just rejected it and counted the rejection.
         let entry = self.entries.get_mut(&height).filter(|entry| entry.header == block.header);
         let Some(entry) = entry else { return Ok(()) };
         if Block::transactions_root(&block.transactions) != entry.header.tx_root {
@@ -305,7 +312,8 @@ impl Observer {
         actions
     }
 
-    /// The lowest run of heights without a body, within the window of bodies.
+    /// Returns the next range of blocks to fetch. This is the first gap in the buffered block bodies, limited to
+    /// `BODY_WINDOW` heights above the tip.
     fn find_wanted(&self, now: TimeMs) -> Option<Wanted> {
         let limit = self.target.0.min(self.tip.height.0.saturating_add(BODY_WINDOW));
         let missing = |height: &u64| self.entries.get(&Height(*height)).is_none_or(|entry| entry.body.is_none());
@@ -316,18 +324,19 @@ impl Observer {
         let header = self.entries.get(&from).map(|entry| &entry.header);
         let single = header.filter(|_| from == to).map(Header::id);
         if let Some(before) = self.wanted {
-            // The same hole: its clock runs on.
+            // Same gap as before, so keep its retry timer.
             if before.from == from {
                 return Some(Wanted { to, single, ..before });
             }
-            // The answer is arriving block by block: give the rest of it time.
+            // The response is arriving block by block, so wait for the rest.
             if before.from < from && before.asked >= Some(from) {
                 let mut retry = before.retry;
                 retry.restart(now);
                 return Some(Wanted { from, to, single, asked: before.asked, retry });
             }
         }
-        // In the middle of catching up, ask at once; a single hole may just be late gossip.
+        // If the header is known or the node is far behind, request the blocks immediately. Otherwise wait briefly,
+        // because gossip may still deliver them.
         let behind = limit.saturating_sub(self.tip.height.0) >= MAX_RANGE;
         let grace = if header.is_some() || behind { 0 } else { GAP_GRACE_MS };
         let retry = Retry::blocks(now.plus_ms(grace));

@@ -1,125 +1,132 @@
-//! When a validator proposes a block, and with which time.
+//! Block proposal scheduling: decides when the leader proposes a block and with which timestamp.
 
 use mesh30k_ledger::types::{Height, TimeMs};
 
-/// Ordered blocks that are not final yet, from which on a leader stops proposing.
+/// The leader stops proposing while this many ordered blocks are not final.
 pub const PIPELINE_DEPTH: usize = 4;
-/// Least distance of two proposals, ms.
+/// Minimum interval between two proposals, in ms.
 pub const PROPOSAL_GAP_MS: u64 = 2;
-/// Transactions that are worth a block of their own, whatever is under way.
-pub const WORTH_A_BLOCK: usize = 500;
-/// While a block is on its way to being final, fewer transactions than that gather for so long, ms: every block costs every validator
-/// two syncs and a round of votes, however little is in it.
-pub const GATHER_MS: u64 = 25;
-/// After a block became final, those who waited for it come again: so long is waited for at least half as many, ms.
-pub const RETURN_MS: u64 = 4;
-/// An idle leader proposes an empty block this long after the last block, ms, to keep block time.
+/// Number of pending transactions at which the leader proposes without a batching delay.
+pub const FULL_BATCH_TXS: usize = 500;
+/// Time that the leader waits to collect more transactions, in ms. The delay applies while a block is awaiting finality
+/// and fewer than `FULL_BATCH_TXS` transactions are pending. Batching saves work, because even a small block costs
+/// every validator two fsyncs and an exchange of votes.
+pub const BATCH_DELAY_MS: u64 = 25;
+/// Maximum batching delay after a block becomes final, in ms. Clients often submit a new transaction as soon as their
+/// previous one is final. The delay ends early once the number of pending transactions reaches half the size of that
+/// block.
+pub const RESUBMIT_WAIT_MS: u64 = 4;
+/// Interval between empty blocks on an idle chain, in ms. Empty blocks keep the block time advancing.
 pub const IDLE_BLOCK_MS: u64 = 5_000;
-/// A leader that gave up its office and still has it says so again after so long, ms: its word may be lost.
+/// Interval at which a leader retries a leadership transfer, in ms. The transfer request may be lost.
 pub const STEP_DOWN_AGAIN_MS: u64 = 500;
-/// A halted validator that is made leader again gives up its office after so long, ms. Where every validator has halted, leadership
-/// goes round at this pace, which is an idle chain's.
-pub const HALTED_PACE_MS: u64 = IDLE_BLOCK_MS;
+/// Minimum interval between leadership transfers by a halted validator, in ms. If all validators have halted, every new
+/// leader steps down. This interval then limits how fast leadership rotates.
+pub const HALTED_STEP_DOWN_INTERVAL_MS: u64 = IDLE_BLOCK_MS;
 
-/// What the proposer needs to see. The caller fills it from its Raft group and its tracker.
+/// The input to the proposer. The caller builds it from the state of its Raft group and chain tracker.
 #[derive(Clone, Copy, Debug)]
 pub struct ProposerView {
-    /// This validator leads the global group.
+    /// Whether this validator is the leader of the global group.
     pub leader: bool,
     pub term: u64,
-    /// Index of the last entry in its Raft log.
+    /// Index of the last entry in the local Raft log.
     pub last_log_index: u64,
-    /// Term and index of the last entry applied.
+    /// Term and index of the last applied entry.
     pub applied: (u64, u64),
-    /// Height of the last block executed, final or not.
+    /// Height of the last executed block, which may not be final.
     pub tip_height: Height,
-    /// Time of that block.
+    /// Timestamp of the last executed block.
     pub tip_time: TimeMs,
-    /// Executed blocks that are not final.
+    /// Number of executed blocks that are not final yet.
     pub unfinal: usize,
-    /// Transactions that wait in the pool and are in no block yet.
+    /// Number of mempool transactions that are not in a block yet.
     pub waiting: usize,
-    /// Earliest deadline on the ledger at its tip, if there is one.
+    /// The ledger's next deadline, such as an expiry, as of the last executed block.
     pub next_due: Option<TimeMs>,
-    /// The chain is halted, or this validator may sign nothing in this term.
+    /// `true` if the chain is halted, or if this validator is not allowed to sign in this term.
     pub halted: bool,
-    /// The last block executed was the last of its epoch: the next is made by another set of validators.
+    /// Whether the last executed block ended its epoch. If so, the next validator set produces the next block.
     pub epoch_over: bool,
 }
 
-/// What a proposal is for.
+/// The reason for proposing a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalReason {
-    /// Transactions wait.
+    /// Transactions are pending.
     Work,
-    /// A deadline on the ledger is due.
+    /// A ledger deadline, such as an expiry, has been reached.
     Due,
-    /// Nothing happened for `IDLE_BLOCK_MS`.
+    /// No block was produced for `IDLE_BLOCK_MS`.
     Idle,
 }
 
-/// Why there is no proposal now.
+/// The reason for not proposing now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// Leadership is on its way to somebody else.
+    /// A leadership transfer is in progress.
     SteppingDown,
-    /// Somebody else leads.
+    /// This node is not the leader.
     NotLeader,
-    /// The log of earlier terms, or the last entry, is not applied yet.
+    /// Some log entries, from this term or earlier ones, have not been applied yet.
     LogNotApplied,
-    /// The last proposal has not come back from Raft.
+    /// The last proposal has not been ordered and executed yet.
     InFlight,
     /// The next block belongs to the next epoch.
     EpochOver,
-    /// Too many blocks are not final.
+    /// Too many blocks are awaiting finality.
     PipelineFull,
-    /// The last proposal is less than `PROPOSAL_GAP_MS` ago.
+    /// The minimum proposal interval (`PROPOSAL_GAP_MS`) or a batching delay has not elapsed yet.
     Gap,
-    /// Nothing to do.
+    /// No transactions are pending and no deadline is due.
     Idle,
 }
 
-/// The answer of [`Proposer::decide`].
+/// The result of [`Proposer::decide`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Build a block on the tip with this time and hand it to Raft; then call `proposed`.
+    /// Build a block on the tip with this timestamp, submit it to Raft and call `proposed`.
     Propose {
-        /// Block time: later than the parent's.
+        /// Block timestamp, always later than the parent's.
         time: TimeMs,
         reason: ProposalReason,
     },
-    /// Hand leadership on, then call `stepped_down`. This validator has halted or may not sign, which the others may: were it to go on
-    /// leading, one bad disk would stop them all. Or its own block in this term was ordered but did not extend the chain: another
-    /// block at that height would be evidence against it, so that somebody else, or a new term, must go on.
+    /// Transfer leadership, then call `stepped_down`. There are two causes:
+    ///
+    /// - This validator has halted or is not allowed to sign. If it stayed leader, one faulty disk would stop the whole
+    ///   chain.
+    /// - This validator proposed a block in this term, and the block was ordered but did not extend the chain. Signing
+    ///   another block at that height would be equivocation, so a new term is needed.
     StepDown,
-    /// Ask again on a change, or at `until`.
+    /// Call `decide` again when the view changes, or at `until`.
     Wait {
-        /// Time at which the answer changes by itself.
+        /// The time at which to call `decide` again, even if the view has not changed.
         until: Option<TimeMs>,
         reason: WaitReason,
     },
 }
 
-/// Decides when to propose. One block at a time is in flight, and never two different ones in one
-/// term at one height: the ledger punishes that as it does two votes.
+/// Decides when the leader proposes a block. At most one proposal is waiting to be ordered at a time. The proposer
+/// never signs two different blocks for the same term and height, because the ledger slashes that as double signing.
 #[derive(Clone, Copy, Debug)]
 pub struct Proposer {
     last_proposal: Option<TimeMs>,
     last_block: TimeMs,
-    /// Term and height of the last block signed here: the next is signed above it, whatever became of this one.
+    /// Term and height of the last block signed locally. The next block needs a later term or a greater height, even if
+    /// this block was never ordered.
     signed: Option<(u64, Height)>,
-    /// The same, until it is executed.
+    /// Term and height of the last block signed locally. Cleared when that block is executed.
     in_flight: Option<(u64, Height)>,
     rejected: bool,
-    /// Transactions in the last proposal.
+    /// Number of transactions in the last proposal.
     last_size: usize,
     last_final: Option<TimeMs>,
-    /// Term and time of the last attempt to hand leadership on.
+    /// Term and time of the last leadership transfer attempt.
     stepped_down: Option<(u64, TimeMs)>,
 }
 
 impl Proposer {
-    /// A proposer that starts at `now`.
+    /// Creates a proposer whose idle timer starts at `now`.
     pub fn new(now: TimeMs) -> Self {
         Self {
             last_proposal: None,
@@ -133,7 +140,7 @@ impl Proposer {
         }
     }
 
-    /// Says whether to propose now.
+    /// Decides whether to propose, wait or step down.
     pub fn decide(&self, now: TimeMs, view: &ProposerView) -> Decision {
         let wait = |reason, until| Decision::Wait { until, reason };
         if !view.leader {
@@ -141,11 +148,12 @@ impl Proposer {
         }
         if view.halted || self.is_spent(view.term) {
             let last = self.stepped_down.filter(|(term, _)| view.halted || *term == view.term);
-            let gap_ms = |term: u64| if term == view.term { STEP_DOWN_AGAIN_MS } else { HALTED_PACE_MS };
+            let gap_ms = |term: u64| if term == view.term { STEP_DOWN_AGAIN_MS } else { HALTED_STEP_DOWN_INTERVAL_MS };
             let again = last.and_then(|(term, at)| still_ahead(now, at, gap_ms(term)));
             return again.map_or(Decision::StepDown, |again| wait(WaitReason::SteppingDown, Some(again)));
         }
-        // The blank entry that opens a term is applied only after everything before it.
+        // Raft starts each term with a blank entry. Once an entry of this term is applied, all entries of earlier terms
+        // have been applied too.
         if view.applied.0 != view.term || view.applied.1 < view.last_log_index {
             return wait(WaitReason::LogNotApplied, None);
         }
@@ -159,7 +167,8 @@ impl Proposer {
             return wait(WaitReason::PipelineFull, None);
         }
         let due = view.next_due.is_some_and(|due| due <= now);
-        // A block later than now: the clock was set back, and says nothing about how long ago that was.
+        // If the time of the last block is in the future, the clock has stepped back. The elapsed time is then unknown,
+        // so treat the idle timer as expired.
         let idle_at = if self.last_block > now { now } else { self.last_block.plus_ms(IDLE_BLOCK_MS) };
         let reason = if view.waiting > 0 {
             ProposalReason::Work
@@ -178,28 +187,30 @@ impl Proposer {
         Decision::Propose { time: block_time(now, view.tip_time), reason }
     }
 
-    /// How long after what the next proposal is due.
+    /// Returns the start and the length (in ms) of the delay before the next proposal.
     fn gap(&self, reason: ProposalReason, view: &ProposerView) -> (Option<TimeMs>, u64) {
         let is_alone = view.unfinal == 0;
-        if reason != ProposalReason::Work || view.waiting >= WORTH_A_BLOCK {
+        if reason != ProposalReason::Work || view.waiting >= FULL_BATCH_TXS {
             (self.last_proposal, PROPOSAL_GAP_MS)
         } else if !is_alone {
-            (self.last_proposal, GATHER_MS)
+            (self.last_proposal, BATCH_DELAY_MS)
         } else if view.waiting.saturating_mul(2) < self.last_size {
-            (self.last_final, RETURN_MS)
+            (self.last_final, RESUBMIT_WAIT_MS)
         } else {
             (self.last_proposal, PROPOSAL_GAP_MS)
         }
     }
 
-    /// A block became final here.
+    /// Records that a block became final on this node.
     pub fn on_final(&mut self, now: TimeMs) {
         self.last_final = Some(now);
     }
 
-    /// A block of `size` transactions for `height` was signed in `term`. It has to be handed to Raft until it is ordered or the term is
-    /// over, even if Raft says that it did not store it: there is no other block for this place. Raft may order it twice; the second
-    /// copy does not extend the tip.
+    /// Records that a block of `size` transactions was signed for `height` in `term`.
+    ///
+    /// No other block may be signed for this term and height. The caller must therefore resubmit this block until it is
+    /// ordered or the term ends, even if Raft reports that it was not stored. If Raft orders the block twice, the
+    /// second copy is a no-op.
     pub fn proposed(&mut self, now: TimeMs, term: u64, height: Height, size: usize) {
         self.last_size = size;
         self.last_proposal = Some(now);
@@ -208,13 +219,15 @@ impl Proposer {
         self.rejected = false;
     }
 
-    /// Leadership was handed on in `term`; whether it has moved is seen later.
+    /// Records that a leadership transfer was requested in `term`. A later `ProposerView` shows whether the transfer
+    /// succeeded.
     pub fn stepped_down(&mut self, now: TimeMs, term: u64) {
         self.stepped_down = Some((term, now));
     }
 
-    /// A committed block, of anybody, was applied. One that was a no-op leaves its height taken in its term; if it was our own,
-    /// leadership has to move, see [`Decision::StepDown`].
+    /// Records that a committed block from any proposer was applied. `executed` is false if the block did not extend
+    /// the chain. If this node proposed such a block, it must step down, because it cannot sign another block for the
+    /// same term and height. See [`Decision::StepDown`].
     pub fn on_block(&mut self, now: TimeMs, executed: bool, term: u64, height: Height) {
         let own = self.in_flight == Some((term, height));
         if executed {
@@ -227,18 +240,19 @@ impl Proposer {
         }
     }
 
-    /// Our own block in `term` was ordered but did not extend the chain.
+    /// Returns whether this node proposed a block in `term` that was ordered but did not extend the chain.
     fn is_spent(&self, term: u64) -> bool {
         self.rejected && self.in_flight.is_some_and(|(built, _)| built == term)
     }
 }
 
-/// When `gap_ms` after `since` is over, if that is still to come. A time further ahead was taken before the clock was set back.
+/// Returns the deadline `since + gap_ms` if it is still in the future. A deadline more than `gap_ms` away means that
+/// the clock stepped back, so it is treated as expired.
 fn still_ahead(now: TimeMs, since: TimeMs, gap_ms: u64) -> Option<TimeMs> {
     Some(since.plus_ms(gap_ms)).filter(|until| now < *until && until.0 <= now.0.saturating_add(gap_ms))
 }
 
-/// Block time: the leader's clock, strictly rising.
+/// Returns the timestamp for a new block: the leader's clock, but at least 1 ms after the parent.
 pub fn block_time(now: TimeMs, parent: TimeMs) -> TimeMs {
     now.max(parent.plus_ms(1))
 }

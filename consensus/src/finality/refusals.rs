@@ -1,52 +1,52 @@
-//! Counts of what was refused, by peer and reason.
+//! Counters of rejected finality messages, by peer and reason.
 
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::NodeId;
 
-/// Peers counted one by one; further ones are counted together.
+/// Maximum number of peers counted individually. Further peers share one set of counters.
 pub const MAX_COUNTED_PEERS: usize = 256;
 
-/// Why a vote, certificate or announcement was dropped.
+/// The reason for rejecting a vote, certificate or announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Refusal {
-    /// Known already; harmless.
-    #[error("known already")]
+    /// The message is a duplicate. This is harmless.
+    #[error("duplicate message")]
     Duplicate,
-    /// Below the window of heights kept; harmless.
-    #[error("the height is too far below the final tip")]
+    /// The height is below the tracked window. This is harmless.
+    #[error("the height is too far below the last final block")]
     Stale,
-    /// Above the window of heights kept.
-    #[error("the height is too far above the final tip")]
+    /// The height is above the tracked window.
+    #[error("the height is too far above the last final block")]
     TooFarAhead,
-    /// Another epoch, round or phase.
-    #[error("it is of another epoch, round or phase")]
+    /// The message is for a different epoch, round or phase.
+    #[error("wrong epoch, round or phase")]
     OtherRound,
-    /// Not in the validator set.
-    #[error("its validator is not in the validator set")]
+    /// The signer is not in the validator set.
+    #[error("the signer is not in the validator set")]
     UnknownValidator,
-    /// A signature does not check.
-    #[error("its signature does not check")]
+    /// The signature is invalid.
+    #[error("invalid signature")]
     BadSignature,
-    /// A certificate does not check.
-    #[error("its certificate does not check in the validator set")]
+    /// The certificate is invalid.
+    #[error("the certificate is not valid for the validator set")]
     BadCertificate,
-    /// The certificate is for another block than the header beside it.
-    #[error("its certificate is for another block")]
+    /// The certificate does not match the header that was sent with it.
+    #[error("the certificate is for a different block")]
     OtherBlock,
-    /// The body is not the one the header names.
-    #[error("its body is not the one the header names")]
+    /// The body does not match the header's transaction root.
+    #[error("the block body does not match its header")]
     BadBody,
 }
 
 impl Refusal {
-    /// Whether an honest peer on a lossy network may cause it.
+    /// Returns whether an honest peer on a lossy network can cause this rejection.
     pub fn is_harmless(self) -> bool {
         matches!(self, Self::Duplicate | Self::Stale | Self::TooFarAhead | Self::OtherRound)
     }
 }
 
-/// How often each peer caused each refusal.
+/// Rejection counts by peer and reason.
 #[derive(Clone, Debug, Default)]
 pub struct Refusals {
     peers: BTreeMap<NodeId, BTreeMap<Refusal, u64>>,
@@ -54,7 +54,7 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// Counts a refusal that `peer` caused.
+    /// Counts a rejected message from `peer`.
     pub fn count(&mut self, peer: NodeId, refusal: Refusal) {
         let room = self.peers.len() < MAX_COUNTED_PEERS || self.peers.contains_key(&peer);
         let counts = if room { self.peers.entry(peer).or_default() } else { &mut self.others };
@@ -62,12 +62,12 @@ impl Refusals {
         *count = count.saturating_add(1);
     }
 
-    /// How often a peer caused a refusal.
+    /// Returns how many messages from `peer` were rejected for this reason.
     pub fn of(&self, peer: NodeId, refusal: Refusal) -> u64 {
         self.peers.get(&peer).and_then(|counts| counts.get(&refusal)).copied().unwrap_or(0)
     }
 
-    /// How often all peers together caused a refusal.
+    /// Returns how many messages from all peers were rejected for this reason.
     pub fn total(&self, refusal: Refusal) -> u64 {
         let all = self.peers.values().chain([&self.others]);
         all.filter_map(|counts| counts.get(&refusal)).fold(0, |sum, count| sum.saturating_add(*count))

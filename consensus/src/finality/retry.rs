@@ -1,19 +1,20 @@
-//! When to ask again: a doubling delay.
+//! Exponential backoff for vote and block requests.
 
 use mesh30k_ledger::types::TimeMs;
 
-/// First repetition of a request for votes, ms: several round trips of a wide network.
+/// Initial retry delay for vote requests, in ms. This allows for several WAN round trips.
 pub const VOTE_RETRY_MS: u64 = 400;
-/// Longest delay between two requests for the same votes, ms.
+/// Maximum retry delay for vote requests, in ms.
 pub const VOTE_RETRY_MAX_MS: u64 = 4_000;
-/// Next request while catching up, ms: time for the rest of an answer to arrive.
+/// Delay before the next request while catching up, in ms. The delay gives the rest of the previous response time to
+/// arrive.
 pub const FOLLOW_UP_MS: u64 = 25;
-/// First repetition of a request for blocks, ms.
+/// Initial retry delay for block requests, in ms.
 pub const FETCH_RETRY_MS: u64 = 300;
-/// Longest delay between two requests for the same blocks, ms.
+/// Maximum retry delay for block requests, in ms.
 pub const FETCH_RETRY_MAX_MS: u64 = 5_000;
 
-/// One repeated request.
+/// Backoff state of one request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Retry {
     first_ms: u64,
@@ -23,31 +24,31 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    /// For votes; the first request goes out `VOTE_RETRY_MS` after `restart`.
+    /// Creates the backoff for votes. The first request is due `VOTE_RETRY_MS` after `restart`.
     pub(super) fn votes() -> Self {
         Self { first_ms: VOTE_RETRY_MS, most_ms: VOTE_RETRY_MAX_MS, next: TimeMs(0), attempt: 0 }
     }
 
-    /// For blocks; the first request is due at `first`.
+    /// Creates the backoff for blocks. The first request is due at `first`.
     pub(super) fn blocks(first: TimeMs) -> Self {
         Self { first_ms: FETCH_RETRY_MS, most_ms: FETCH_RETRY_MAX_MS, next: first, attempt: 0 }
     }
 
-    /// Begins anew: the next request is due one first delay from now.
+    /// Resets the backoff, so that the next request is due after the initial delay.
     pub(super) fn restart(&mut self, now: TimeMs) {
         self.attempt = 0;
         self.next = now.plus_ms(self.first_ms);
     }
 
-    /// An answer to a request moved things on: what follows is likely to be there too, so that the next
-    /// request is due after one short delay.
+    /// Schedules the next request after a short delay. Called after a response has advanced the chain, because the next
+    /// heights are probably available too.
     pub(super) fn follow_up(&mut self, now: TimeMs) {
         self.attempt = self.attempt.min(1);
         self.next = now.plus_ms(FOLLOW_UP_MS);
     }
 
-    /// If a request is due: its number, from 0, and the next one is set. A clock that was set back does not make it wait
-    /// until that time comes again: no delay is longer than the longest.
+    /// Returns the zero-based attempt number if a request is due, and schedules the next request. If the remaining wait
+    /// exceeds the maximum delay, the clock has stepped back, and the request is due immediately.
     pub(super) fn due(&mut self, now: TimeMs) -> Option<u32> {
         let wait_ms = self.next.0.saturating_sub(now.0);
         if wait_ms > 0 && wait_ms <= self.most_ms {
@@ -60,7 +61,7 @@ impl Retry {
         Some(attempt)
     }
 
-    /// When the next request is due.
+    /// Returns when the next request is due.
     pub(super) fn next(&self) -> TimeMs {
         self.next
     }
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_is_set_back_costs_no_request() {
+    fn retries_continue_after_clock_steps_back() {
         const HOUR_MS: u64 = 3_600_000;
         for mut retry in [Retry::votes(), Retry::blocks(TimeMs(2 * HOUR_MS))] {
             retry.restart(TimeMs(2 * HOUR_MS));

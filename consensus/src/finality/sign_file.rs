@@ -1,55 +1,58 @@
-//! The bytes under a sign-log: one small file with a lock, and its twin in memory.
+//! Storage backends for the sign-log: a locked file on disk, and an in-memory file for tests.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What a sign-log needs of its storage. Appends are not durable before `sync` returns.
+/// The storage interface of a sign-log. Appends are not durable until `sync` returns.
 pub trait SignFile: Send {
-    /// Reads everything there is; `None` if the file does not exist.
+    /// Reads the whole file. Returns `None` if it does not exist.
     fn read_all(&mut self) -> io::Result<Option<Vec<u8>>>;
-    /// Adds bytes at the end.
+    /// Appends bytes to the file.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Returns once everything appended so far survives a power cut.
+    /// Blocks until all appended bytes are durable.
     fn sync(&mut self) -> io::Result<()>;
-    /// Cuts the file to `length` bytes, durably.
+    /// Durably truncates the file to `length` bytes.
     fn truncate(&mut self, length: u64) -> io::Result<()>;
-    /// Puts `bytes` in place of the whole file, atomically and durably; creates it if missing.
+    /// Atomically and durably replaces the file's contents with `bytes`, creating the file if needed.
     fn replace(&mut self, bytes: &[u8]) -> io::Result<()>;
 }
 
-/// Why a sign-log's file could not be taken.
+/// Error returned when a sign-log file cannot be locked or opened.
 #[derive(Debug, thiserror::Error)]
 pub enum SignFileError {
     /// Another process holds the lock.
-    #[error("sign-log {path} is in use by process {holder}: one process at a time may sign with a key")]
+    #[error(
+        "sign-log {path} is in use by process {holder}; stop that process first, because two processes with the \
+         same validator key could double-sign"
+    )]
     Locked {
         path: String,
-        /// Process id written by the holder, or "unknown".
+        /// Process id of the lock holder, or "unknown".
         holder: String,
     },
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("sign-log {path} cannot be opened")]
     Io {
         path: String,
-        /// What the system said.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
 }
 
-/// A sign-log's file on disk. The lock is a file beside it, since rotation replaces the log itself.
+/// A sign-log file on disk. The lock is a separate file, because rotation replaces the log file.
 #[derive(Debug)]
 pub struct DiskSignFile {
     path: PathBuf,
     file: Option<File>,
-    // Held for its lock, which the system releases when the process ends in any way.
+    // Kept open to hold the lock. The OS releases the lock when the process exits, even after a crash.
     _lock: File,
 }
 
 impl DiskSignFile {
-    /// Locks `path` + ".lock" and opens `path` if it exists. Creates no log.
+    /// Locks `<path>.lock` and opens `path` if it exists. Does not create the log.
     pub fn open(path: &Path) -> Result<Self, SignFileError> {
         let io = |source| SignFileError::Io { path: path.display().to_string(), source };
         let mut lock = OpenOptions::new()
@@ -116,7 +119,7 @@ impl SignFile for DiskSignFile {
         file.write_all(bytes)?;
         file.sync_all()?;
         std::fs::rename(&fresh, &self.path)?;
-        // The rename itself is durable only with the directory.
+        // The rename is durable only after the directory is synced.
         let directory = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(directory.unwrap_or(Path::new(".")))?.sync_all()?;
         self.file = Some(file);
@@ -131,8 +134,8 @@ fn beside(path: &Path, extension: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// A sign-log's file in memory, for tests and simulation: it knows what a power cut leaves.
-/// Clones share the same bytes, as two handles of one file would.
+/// An in-memory sign-log file that can simulate power loss, for tests and simulation. Clones share the same contents,
+/// like two handles to one file.
 #[derive(Clone, Debug, Default)]
 pub struct MemorySignFile(Arc<Mutex<MemoryBytes>>);
 
@@ -144,12 +147,12 @@ struct MemoryBytes {
 }
 
 impl MemorySignFile {
-    /// An absent file.
+    /// Creates a handle to a file that does not exist yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A file that already has these bytes, durably.
+    /// Creates a file with these durable contents.
     pub fn with_bytes(bytes: Vec<u8>) -> Self {
         let file = Self::default();
         file.with(|inner| {
@@ -159,17 +162,17 @@ impl MemorySignFile {
         file
     }
 
-    /// What is durable: the bytes a power cut leaves at least.
+    /// Returns the durable contents, which survive a power loss.
     pub fn synced(&self) -> Option<Vec<u8>> {
         self.with(|inner| inner.synced.clone())
     }
 
-    /// A power cut: everything that was not synced is gone.
+    /// Simulates a power loss by discarding all unsynced writes.
     pub fn lose_unsynced(&self) {
         self.with(|inner| inner.current = inner.synced.clone());
     }
 
-    /// Lets `count` more syncs succeed; every later one fails.
+    /// Makes every sync fail after `count` more successful ones.
     pub fn fail_syncs_after(&self, count: u32) {
         self.with(|inner| inner.syncs_left = Some(count));
     }

@@ -1,10 +1,11 @@
-//! The sign-log: at most one vote per (phase, epoch, round, height), whatever the Raft term, and headers in terms that were not led
-//! before a restart.
+//! The sign-log: double-signing protection for a validator key.
 //!
-//! A vote is durable here *before* it leaves the process. The log is a file of its own,
-//! outside the database and never part of a backup: a copy restored from yesterday would let the
-//! validator vote a second time for what it voted today. Missing, behind or corrupt therefore means
-//! no signing until a new epoch.
+//! The log permits at most one vote per (phase, epoch, round, height), regardless of the Raft term. It also forbids
+//! signing block headers in a term that this validator led before a restart.
+//!
+//! A vote is written to the log and synced *before* it is sent. The log is a separate file outside the database and
+//! must never be backed up: restoring an old copy would let the validator vote twice. If the log is missing, outdated
+//! or corrupt, the validator does not sign until the next epoch.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,24 +19,25 @@ use mesh30k_ledger::types::{Epoch, Hash, Height, Round};
 use super::sign_file::{DiskSignFile, SignFile, SignFileError};
 use super::sign_record::{self, Entry, RECORD_BYTES};
 
-/// Records after which the file is rotated: 4,096 of 128 bytes, half a mebibyte.
+/// Number of records after which the file is rotated: 4,096 records of 128 bytes, or 512 KiB.
 pub const ROTATE_AT_RECORDS: usize = 4_096;
-/// Newest votes a rotation keeps: twice the greatest unfinal depth, so that a restarted validator
-/// can release again every vote for blocks that are not final yet.
+/// Number of recent votes kept when the file is rotated. This is twice the maximum number of non-final blocks, so a
+/// restarted validator can resend its votes for all of them.
 pub const KEPT_RECORDS: usize = 128;
 
-/// What a validator may sign once only. Ordered by phase first: the two phases rise separately.
+/// The position of a vote: its phase, epoch, round and height. A validator may sign at most one vote per position.
+/// Positions sort by phase first, because the requirement to vote in increasing order applies to each phase separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VoteKey {
     pub phase: Phase,
     pub epoch: Epoch,
-    /// Round of the ordering group.
+    /// Round of the global Raft group.
     pub round: Round,
     pub height: Height,
 }
 
 impl VoteKey {
-    /// The key of a vote.
+    /// Returns the position of a vote.
     pub fn of(vote: &Vote) -> Self {
         Self { phase: vote.phase, epoch: vote.epoch, round: vote.round, height: vote.height }
     }
@@ -47,11 +49,12 @@ impl fmt::Display for VoteKey {
     }
 }
 
-/// A term of Raft in which a validator proposes. What it has signed in it only the process knows that leads it.
+/// A Raft term in which a validator proposes blocks. The sign-log records the term but not the headers signed in it, so
+/// after a restart the validator cannot know which headers it signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TermKey {
     pub epoch: Epoch,
-    /// Round of the ordering group.
+    /// Round of the global Raft group.
     pub round: Round,
     pub term: u64,
 }
@@ -62,96 +65,125 @@ impl fmt::Display for TermKey {
     }
 }
 
-/// What the caller knows about the log from elsewhere (its database, certificates).
+/// The expected state of the sign-log. The caller derives it from the node's database and from certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignLogExpectation {
-    /// This key has never signed in `first_epoch` or later. Creates the log if it is missing;
-    /// earlier epochs are refused for ever. Say `Existing` once an open with `Fresh` has returned.
+    /// The validator key has never signed in `first_epoch` or later. The log is created if it is missing, and it
+    /// refuses to sign for any earlier epoch. After one successful open with `Fresh`, use `Existing`.
     Fresh {
-        /// First epoch in which the key may sign.
+        /// First epoch in which the validator may sign.
         first_epoch: Epoch,
     },
-    /// The key has signed, or may have: the file must be there.
+    /// The validator key may have signed before, so the file must exist.
     Existing {
-        /// The highest vote of this key that is known from certificates.
+        /// Position of this validator's latest vote in any known certificate. The log must contain a vote at this
+        /// position or a later one.
         at_least: Option<VoteKey>,
     },
 }
 
-/// Whether a vote was new to the log.
+/// The result of recording a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recorded {
-    /// Written and synced now.
+    /// The vote is new and has been written and synced.
     New,
-    /// The identical vote was recorded before; it may be released again.
+    /// The identical vote is already recorded and may be sent again.
     Again,
 }
 
-/// Why the sign-log does not allow a signature.
+/// Error returned when the sign-log refuses a signature.
 #[derive(Debug, thiserror::Error)]
 pub enum SignLogError {
-    /// The file that must exist does not.
+    /// The file should exist but is missing.
     #[error(
-        "the sign-log is missing although this validator has signed before: no signing until a new epoch; never restore this file from a backup"
+        "the sign-log is missing, although this validator has signed before. To prevent double signing, the \
+         validator will not sign until a new epoch starts; never restore this file from a backup"
     )]
     Missing,
-    /// The file knows less than the chain does.
-    #[error("the sign-log is behind (its last vote: {}; a vote of this key was seen for {seen}), as after restoring a backup: no signing until a new epoch", OrNone(.last))]
+    /// This validator signed a vote that was seen on the network but is missing from the log.
+    #[error("the sign-log is outdated and may have been restored from a backup: the network has seen this \
+         validator's vote at {seen}, which the log does not contain (last recorded vote: {}). To prevent double \
+         signing, the validator will not sign until a new epoch starts", OrNone(.last))]
     Behind {
         last: Option<VoteKey>,
-        /// Vote of this key that exists elsewhere.
+        /// Position of the vote that is missing from the log.
         seen: VoteKey,
     },
-    /// A record other than a torn last one does not check.
-    #[error("record {record} of {records} in the sign-log is corrupt: no signing until a new epoch")]
+    /// A record is corrupt, and the damage is not a torn write at the end of the file.
+    #[error(
+        "record {record} of {records} in the sign-log is corrupt. To prevent double signing, the validator will \
+         not sign until a new epoch starts; do not restore the file from a backup"
+    )]
     Corrupt {
-        /// Position of the record, from 0; the header is none.
+        /// Zero-based index of the record, not counting the header.
         record: usize,
         records: usize,
     },
-    /// The header does not check.
-    #[error("the header of the sign-log is corrupt: no signing until a new epoch")]
+    /// The header is corrupt.
+    #[error(
+        "the sign-log header is corrupt. To prevent double signing, the validator will not sign until a new \
+         epoch starts; do not restore the file from a backup"
+    )]
     CorruptHeader,
-    /// The log belongs to another key.
-    #[error("the sign-log belongs to key {found}, this validator signs with {expected}")]
+    /// The log belongs to a different validator key.
+    #[error(
+        "the sign-log belongs to validator key {found}, but this node signs with key {expected}; check that the \
+         key file and the data directory belong to the same node"
+    )]
     WrongKey { found: PublicKey, expected: PublicKey },
-    /// A different vote was recorded for the same key.
-    #[error("refused to vote twice at {key}: recorded vote {recorded}, asked to sign {asked}")]
+    /// A different vote is already recorded for the same position.
+    #[error(
+        "double signing prevented at {key}: the sign-log already contains vote {recorded}, which conflicts with \
+         vote {asked}; check that no other node uses this validator key"
+    )]
     Different {
         key: VoteKey,
         /// Hash of the vote in the log.
         recorded: Hash,
         asked: Hash,
     },
-    /// Votes only rise; what lies below the last one and is not kept is refused.
-    #[error("refused to vote at {key}: the last recorded vote is at {last}")]
-    NotRising { key: VoteKey, last: VoteKey },
-    /// The vote is for an epoch this log does not cover.
-    #[error("refused to vote at {key}: this sign-log begins with epoch {first_epoch}")]
+    /// The vote is not in the log, and a vote at a later position has already been recorded. Votes must be signed in
+    /// increasing order.
+    #[error(
+        "refused to vote at {key} to prevent double signing: votes must be signed in increasing order, and this \
+         validator has already voted at {last}"
+    )]
+    OutOfOrder { key: VoteKey, last: VoteKey },
+    /// The vote is for an epoch before the log's first epoch.
+    #[error(
+        "refused to vote at {key} to prevent double signing: the sign-log starts at epoch {first_epoch} and has \
+         no record of earlier votes; the validator can vote from that epoch on"
+    )]
     BeforeLog { key: VoteKey, first_epoch: Epoch },
-    /// A process that is gone may have signed headers in the term.
-    #[error("refused to propose in {key}: this key may have proposed up to {last}, and nobody knows what")]
-    TermOver {
+    /// This validator may have signed block headers in this Raft term before a restart.
+    #[error(
+        "refused to propose a block in {key} to prevent double signing: before its last restart, this validator \
+         may have signed blocks in any Raft term up to and including {last}; it can propose again in a later term"
+    )]
+    TermAlreadyUsed {
         key: TermKey,
-        /// Last term in the log, or where the log begins.
+        /// The last recorded term, or term 0 of the log's first epoch if that is later.
         last: TermKey,
     },
-    /// A vote of this key was found that the log did not release.
+    /// Signing is disabled, because one of this validator's votes was seen on the network but is missing from the log.
     #[error(
-        "refused to sign in epoch {epoch}: a vote of this key was seen that this log did not record; no signing until a new epoch"
+        "refused to sign in epoch {epoch}: the network has seen a vote by this validator that is not in the \
+         sign-log, so either the log was restored from a backup or another node uses the same validator key. \
+         To prevent double signing, the validator will not sign until a new epoch starts; stop any other node \
+         that uses this key"
     )]
     Refusing {
-        /// Epoch up to which the refusal holds.
+        /// Last epoch in which signing is refused.
         epoch: Epoch,
     },
-    /// A write failed; what is on disk is unknown until the log is opened again.
-    #[error("the sign-log failed to write before: restart the validator")]
+    /// An earlier write failed, so the file's contents are unknown until the log is reopened.
+    #[error("an earlier write to the sign-log failed, so signing is disabled; check the disk and restart the node")]
     Poisoned,
     /// The file could not be opened or locked.
-    #[error("the sign-log's file is not available")]
+    #[error("cannot open or lock the sign-log file")]
     File(#[from] SignFileError),
     /// Reading, writing or syncing failed.
-    #[error("the sign-log cannot be read or written")]
+    #[error("cannot read or write the sign-log file")]
     Io(#[from] io::Error),
 }
 
@@ -166,7 +198,7 @@ impl fmt::Display for OrNone<'_> {
     }
 }
 
-/// The log of one validator key.
+/// The sign-log of one validator key.
 #[derive(Debug)]
 pub struct SignLog<F: SignFile = DiskSignFile> {
     file: F,
@@ -174,11 +206,11 @@ pub struct SignLog<F: SignFile = DiskSignFile> {
     first_epoch: Epoch,
     votes: BTreeMap<VoteKey, Hash>,
     term: Option<TermKey>,
-    /// Records in the file, refusals included.
+    /// Number of records of all kinds in the file.
     records: usize,
-    /// Checksum the next record is chained to.
+    /// Checksum of the last record. The next record's checksum covers it.
     chain: Hash,
-    /// Older votes were dropped by a rotation, so that their absence proves nothing.
+    /// Whether the file has been rotated. Rotation drops old votes, so a missing old vote is then not an error.
     rotated: bool,
     refused: Option<Epoch>,
     poisoned: bool,
@@ -192,10 +224,10 @@ impl SignLog<DiskSignFile> {
 }
 
 impl<F: SignFile> SignLog<F> {
-    /// Opens the log in `file`: checks every record, cuts off a torn last one.
+    /// Opens the log stored in `file`. Verifies every record and truncates a torn final record.
     pub fn over(mut file: F, key: PublicKey, expected: SignLogExpectation) -> Result<Self, SignLogError> {
         let bytes = file.read_all()?.unwrap_or_default();
-        // Shorter than its header: a creation that never finished, hence released nothing.
+        // If the file is shorter than the header, its creation never completed. No vote can have been recorded in it.
         if bytes.len() < RECORD_BYTES {
             let SignLogExpectation::Fresh { first_epoch } = expected else { return Err(SignLogError::Missing) };
             let (header, chain) = sign_record::header(&key, first_epoch, false);
@@ -245,8 +277,8 @@ impl<F: SignFile> SignLog<F> {
         Ok(log)
     }
 
-    /// Records that the vote with hash `vote` is about to be released for `key`. Only after `Ok`
-    /// may it be signed and sent. A failed write poisons the log.
+    /// Durably records the vote with hash `vote` at position `key`. The vote may be signed and sent only after this
+    /// returns `Ok`. After a failed write, the log refuses to sign until it is reopened.
     pub fn record(&mut self, key: VoteKey, vote: Hash) -> Result<Recorded, SignLogError> {
         if self.poisoned {
             return Err(SignLogError::Poisoned);
@@ -260,27 +292,30 @@ impl<F: SignFile> SignLog<F> {
         match (self.votes.get(&key), self.last(key.phase)) {
             (Some(recorded), _) if *recorded == vote => return Ok(Recorded::Again),
             (Some(&recorded), _) => return Err(SignLogError::Different { key, recorded, asked: vote }),
-            (None, Some(last)) if last > key => return Err(SignLogError::NotRising { key, last }),
+            (None, Some(last)) if last > key => return Err(SignLogError::OutOfOrder { key, last }),
             (None, _) => {}
         }
         self.write(Entry::Vote { key, vote })?;
         Ok(Recorded::New)
     }
 
-    /// Records that this process is about to sign headers in a term. Only after `Ok` may it, and once only: after a restart the term
-    /// is over for this validator, even where Raft has forgotten that it led. A failed write poisons the log.
+    /// Durably records that this process will sign block headers in a Raft term. Headers may be signed only after this
+    /// returns `Ok`.
+    ///
+    /// Each term can be recorded only once. A restarted validator therefore cannot propose in the same term again, even
+    /// if its Raft state was lost. After a failed write, the log refuses to sign until it is reopened.
     pub fn record_term(&mut self, key: TermKey) -> Result<(), SignLogError> {
         if let Some(epoch) = self.refused.filter(|&epoch| key.epoch <= epoch) {
             return Err(SignLogError::Refusing { epoch });
         }
         let beginning = TermKey { epoch: self.first_epoch, round: Round(0), term: 0 };
         let last = self.term.map_or(beginning, |last| last.max(beginning));
-        if key <= last { Err(SignLogError::TermOver { key, last }) } else { self.write(Entry::Term { key }) }
+        if key <= last { Err(SignLogError::TermAlreadyUsed { key, last }) } else { self.write(Entry::Term { key }) }
     }
 
-    /// Compares a vote of this key that was seen outside (in a certificate, or from a peer) with
-    /// the log. One that the log did not release means the log was restored or the key is used
-    /// elsewhere: the refusal is recorded and holds until a new epoch.
+    /// Checks that one of this validator's own votes, seen in a certificate or received from a peer, is in the log. If
+    /// it is not, either the log was restored from a backup or another node uses the same validator key. The log then
+    /// refuses to sign until the next epoch, even across restarts.
     pub fn witness(&mut self, key: VoteKey, vote: Hash) -> Result<(), SignLogError> {
         if key.epoch < self.first_epoch || self.refused.is_some_and(|epoch| key.epoch <= epoch) {
             return Ok(());
@@ -295,12 +330,13 @@ impl<F: SignFile> SignLog<F> {
         Err(error)
     }
 
-    /// Highest vote recorded in a phase.
+    /// Returns the position of the latest vote recorded for a phase.
     pub fn last(&self, phase: Phase) -> Option<VoteKey> {
         self.votes.keys().rev().find(|key| key.phase == phase).copied()
     }
 
-    /// Epoch up to which the log refuses to sign, if a foreign vote was witnessed.
+    /// Returns the last epoch in which signing is disabled, if any. Signing is disabled when `witness` finds that one
+    /// of this validator's votes is missing from the log.
     pub fn refused(&self) -> Option<Epoch> {
         self.refused
     }

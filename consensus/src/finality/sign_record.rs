@@ -1,8 +1,8 @@
-//! Bytes of a sign-log: a header and records of 128 bytes each, chained by checksum.
+//! On-disk format of the sign-log: a header and records of 128 bytes each, chained by checksums.
 //!
-//! 128 divides every sector size, so that no record straddles two sectors, and the chain notices a
-//! record that was removed or swapped. Layout of both: magic (8), fields, zeros, checksum (32) of
-//! the previous checksum and the 96 bytes before.
+//! Every disk sector size is a multiple of 128, so no record spans two sectors. The checksum chain detects removed or
+//! reordered records. The header and the records share one layout: magic (8 bytes), fields, zero padding and a checksum
+//! (32 bytes). The checksum covers the previous checksum and the first 96 bytes.
 
 use mesh30k_ledger::finality::Phase;
 use mesh30k_ledger::keys::PublicKey;
@@ -19,37 +19,37 @@ const KIND_VOTE: u8 = 1;
 const KIND_REFUSAL: u8 = 2;
 const KIND_TERM: u8 = 3;
 
-/// Phases a vote can have.
+/// All vote phases.
 pub(super) const PHASES: [Phase; 2] = [Phase::First, Phase::Second];
 
-/// One record.
+/// A decoded sign-log record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entry {
-    /// A vote that may have left the process.
+    /// A vote that may have been sent to peers.
     Vote { key: VoteKey, vote: Hash },
-    /// No signing in this epoch and those before.
+    /// Disables signing in this and all earlier epochs.
     Refusal {
-        /// Last epoch refused.
+        /// Last epoch in which signing is refused.
         epoch: Epoch,
     },
-    /// A term whose headers may have left the process.
+    /// A Raft term in which this validator may have signed and sent block headers.
     Term { key: TermKey },
 }
 
-/// What a file holds.
+/// The parsed contents of a sign-log file.
 #[derive(Debug)]
 pub(super) struct Image {
     pub(super) key: PublicKey,
     pub(super) first_epoch: Epoch,
     pub(super) rotated: bool,
     pub(super) entries: Vec<Entry>,
-    /// Checksum the next record is chained to.
+    /// Checksum of the last record. The next record's checksum covers it.
     pub(super) chain: Hash,
-    /// Bytes up to the end of the last whole record; a torn one behind it is to be cut off.
+    /// Offset of the end of the last complete record. Any torn record after it must be truncated.
     pub(super) valid_bytes: usize,
 }
 
-/// Encodes the header; also returns its checksum.
+/// Encodes the header. Returns its bytes and checksum.
 pub(super) fn header(key: &PublicKey, first_epoch: Epoch, rotated: bool) -> (Vec<u8>, Hash) {
     let mut body = HEADER_MAGIC.to_vec();
     body.extend_from_slice(&key.0);
@@ -58,7 +58,7 @@ pub(super) fn header(key: &PublicKey, first_epoch: Epoch, rotated: bool) -> (Vec
     seal(body, &Hash::ZERO)
 }
 
-/// Encodes a record chained to `previous`; also returns its checksum.
+/// Encodes a record chained to `previous`. Returns its bytes and checksum.
 pub(super) fn record(entry: &Entry, previous: &Hash) -> (Vec<u8>, Hash) {
     let mut body = RECORD_MAGIC.to_vec();
     match entry {
@@ -83,7 +83,7 @@ pub(super) fn record(entry: &Entry, previous: &Hash) -> (Vec<u8>, Hash) {
     seal(body, previous)
 }
 
-/// Checks a whole file.
+/// Parses and verifies a whole file.
 pub(super) fn parse(bytes: &[u8]) -> Result<Image, SignLogError> {
     let (head, rest) = bytes.split_at_checked(RECORD_BYTES).ok_or(SignLogError::CorruptHeader)?;
     let (key, first_epoch, rotated) = read_header(head).ok_or(SignLogError::CorruptHeader)?;
@@ -104,14 +104,14 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Image, SignLogError> {
     Ok(Image { key, first_epoch, rotated, entries, chain, valid_bytes })
 }
 
-/// A write that a power cut interrupted is short, or has zeros where its pages never arrived. Any
-/// other damage happened to a record that may have been synced and its vote released.
+/// Returns whether a record looks like a torn write. A torn record is too short or contains zeros in place of unwritten
+/// pages. A record with any other damage must not be dropped, because its vote may already have been sent.
 fn is_torn(record: &[u8], previous: &Hash) -> bool {
     if record.len() < RECORD_BYTES || record.starts_with(&[0; RECORD_MAGIC.len()]) {
         return true;
     }
     let written = record.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-    // Either nothing of the checksum arrived, or a beginning of the right one.
+    // A torn record has either no checksum bytes or a prefix of the correct checksum.
     let (body, found) = record.split_at(BODY_BYTES);
     let arrived = &found[..written.saturating_sub(BODY_BYTES)];
     arrived.len() < found.len() && checksum(previous, body).0.starts_with(arrived)

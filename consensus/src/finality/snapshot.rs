@@ -1,8 +1,8 @@
-//! Certified snapshots: state for a newcomer that trusts the validator set and nobody else.
+//! Certified state snapshots. A joining node can verify one using only the validator set.
 //!
-//! The chunk hashes in a manifest are the sender's word; they only decide early whom to blame. What
-//! counts is the state root, recomputed over everything that was written and compared with the
-//! certified one. Write chunks to a place of their own and put it in use after `finish`.
+//! The validators do not sign the chunk hashes in a manifest. These hashes only help to detect a faulty sender early.
+//! The state root authenticates the snapshot: the receiver recomputes the root over all written data and compares it
+//! with the certified root. Write the chunks to a staging area and use the state only after `finish` succeeds.
 
 mod assembler;
 mod chunk;
@@ -17,116 +17,120 @@ pub use assembler::Assembler;
 pub use chunk::{Chunk, ChunkInfo, Chunker, Pair};
 
 use super::tip::FinalTip;
-use super::vote_book::Subject;
+use super::vote_set::Subject;
 
-/// Largest encoded chunk, bytes.
+/// Maximum size of an encoded chunk, in bytes.
 pub const MAX_CHUNK_BYTES: usize = 1 << 20;
-/// Most chunks of a snapshot: 1 TiB of state. A newcomer takes only as many as its machine can hold.
+/// Maximum number of chunks in a snapshot. This allows 1 TiB of state. A joining node also limits the number of chunks
+/// to what its machine can store.
 pub const MAX_CHUNKS: usize = 1 << 20;
-/// Largest encoded manifest, bytes.
+/// Maximum size of an encoded manifest, in bytes.
 pub const MAX_MANIFEST_BYTES: usize = manifest_bytes_max(MAX_CHUNKS);
 
-/// Largest encoded manifest of so many chunks, bytes: their lines, the largest validator set, certificates.
+/// Returns the maximum encoded size, in bytes, of a manifest with `chunks` chunks. This covers the chunk list, the
+/// largest validator set and certificates.
 pub const fn manifest_bytes_max(chunks: usize) -> usize {
     chunks.saturating_mul(size_of::<ChunkInfo>()).saturating_add(384 * 1024)
 }
 
-/// What a snapshot consists of and why to believe it.
+/// A snapshot's chunk list, with the certificate that authenticates its state root.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Manifest {
-    /// Chain it belongs to.
+    /// Id of the chain.
     pub chain: ChainId,
-    /// Genesis hash of that chain.
+    /// Genesis hash of the chain.
     pub genesis: Hash,
-    /// Header of the block after which the state was taken.
+    /// Header of the last block included in the snapshot.
     pub header: Header,
     pub certificate: Certificate,
-    /// The three parts of the certified commitment.
+    /// The certified execution result: the roots of the state, the transaction outcomes and the block history.
     pub commitment: Commitment,
-    /// The set that certified.
+    /// The validator set that signed the certificate.
     pub validators: ValidatorSet,
     /// The chunks, in key order.
     pub chunks: Vec<ChunkInfo>,
 }
 
-/// Why a snapshot was refused.
+/// Error returned when a snapshot cannot be created or is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// The manifest's bytes do not decode.
-    #[error("snapshot refused: its manifest does not decode")]
+    /// The manifest could not be decoded.
+    #[error("snapshot rejected: the manifest cannot be decoded")]
     Encoding(#[from] CodecError),
-    /// Another chain.
-    #[error("snapshot refused: it is of chain {found} with genesis {genesis}, not of this one")]
+    /// The snapshot belongs to a different chain.
+    #[error("snapshot rejected: it belongs to a different chain ({found}, genesis {genesis})")]
     WrongChain { found: ChainId, genesis: Hash },
-    /// Not newer than what is here.
-    #[error("snapshot refused: its height {height} is not above the own final height {own}")]
+    /// The snapshot is not newer than the local state.
+    #[error("snapshot rejected: height {height} is not above the local final height {own}")]
     NotAbove { height: Height, own: Height },
-    /// Certified by a set this node does not know.
-    #[error("snapshot refused: its validator set {found} is not the known one, {known}")]
+    /// The snapshot was certified by an unknown validator set.
+    #[error("snapshot rejected: validator set {found} differs from the known set {known}")]
     UnknownValidators {
         /// Hash of the set in the manifest.
         found: Hash,
         known: Hash,
     },
-    /// The certificate is not valid in that set.
-    #[error("snapshot refused: its certificate does not check in the validator set")]
+    /// The certificate is not valid for the validator set.
+    #[error("snapshot rejected: the certificate is not valid for the validator set")]
     BadCertificate,
-    /// The certificate is for something else.
-    #[error("snapshot refused: its certificate is not for its {what}")]
+    /// The certificate does not match the manifest's header or commitment.
+    #[error("snapshot rejected: the certificate does not match the {what}")]
     NotCertified { what: &'static str },
-    /// More than this node takes.
-    #[error("snapshot refused: {what} is {found}, the limit is {limit}")]
+    /// A size limit was exceeded.
+    #[error("snapshot rejected: the {what} is {found}, but the limit is {limit}")]
     TooLarge { what: &'static str, found: u64, limit: u64 },
-    /// No such chunk, or one that came already.
-    #[error("chunk {index} refused: it was not asked for, the snapshot has {chunks} chunks")]
+    /// The chunk index is out of range, or the chunk was already received.
+    #[error("chunk {index} rejected: duplicate or out of range (the snapshot has {chunks} chunks)")]
     NotWanted { index: usize, chunks: usize },
-    /// The chunk is not the one in the manifest.
-    #[error("chunk {index} refused: its hash is {found}, the manifest says {expected}")]
+    /// The chunk's hash does not match the manifest.
+    #[error("chunk {index} rejected: its hash is {found}, but the manifest lists {expected}")]
     ChunkHash { index: usize, found: Hash, expected: Hash },
-    /// The chunk's hash is right, but its content is not sorted pairs following on from its
-    /// neighbours: the manifest's author made it so.
-    #[error("chunk {index} refused: {what}")]
+    /// The chunk's hash matches, but its key-value pairs are malformed, unsorted or overlap a neighbouring chunk. The
+    /// peer that created the manifest is at fault.
+    #[error("chunk {index} rejected: {what}")]
     ChunkContent { index: usize, what: &'static str },
-    /// Keys came in the wrong order, when making a snapshot.
-    #[error("keys of a snapshot have to rise: pair {index} does not")]
+    /// Keys were added out of order while creating a snapshot.
+    #[error("snapshot keys must be strictly increasing: pair {index} is out of order")]
     NotSorted { index: u64 },
-    /// Not all chunks are there.
+    /// Some chunks are missing.
     #[error("snapshot incomplete: {missing} of {chunks} chunks are missing")]
     Incomplete { missing: usize, chunks: usize },
-    /// The written state is not the certified one.
-    #[error("snapshot refused: the state written has root {found}, certified is {certified}")]
+    /// The root of the written state differs from the certified root.
+    #[error("snapshot rejected: the written state has root {found}, but the certified root is {certified}")]
     RootMismatch { found: Hash, certified: Hash },
     /// The root could not be recomputed.
-    #[error("snapshot refused: the state written cannot be read back: {reason}")]
+    #[error("snapshot rejected: the written state cannot be read back: {reason}")]
     Recompute { reason: String },
 }
 
 impl Manifest {
-    /// Canonical bytes.
+    /// Returns the canonical encoding.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }
 
-    /// Strict decoding, at most `MAX_MANIFEST_BYTES`.
+    /// Decodes a manifest from its canonical encoding, which may be at most `MAX_MANIFEST_BYTES` long.
     pub fn decode(bytes: &[u8]) -> Result<Self, SnapshotError> {
         Ok(codec::decode(bytes, MAX_MANIFEST_BYTES)?)
     }
 
-    /// Height of the state.
+    /// Returns the height at which the snapshot was taken.
     pub fn height(&self) -> Height {
         self.header.height
     }
 
-    /// What the snapshot holds, as a hash: the block, the commitment, the chunks. Two peers that made it after the same block agree on
-    /// it even where the votes in their certificates are others'.
+    /// Returns a hash of the block id, the commitment and the chunk list. Snapshots taken at the same block have the
+    /// same hash, even if their certificates contain different votes.
     pub fn content(&self) -> Hash {
         let (commitment, chunks) = (codec::encode(&self.commitment), codec::encode(&self.chunks));
         Hash::derive("mesh30k snapshot content v1", &[&self.header.id().0, &commitment, &chunks])
     }
 
-    /// Checks everything but the chunks. `known`: the genesis set, or that of the current epoch;
-    /// `own_final`: final height of this node. A validator shows the certificate to its
-    /// `ChainTracker` as well, which halts if its own chain has another block at that height.
+    /// Verifies everything except the chunk contents.
+    ///
+    /// `known` is the genesis validator set or that of the current epoch. `own_final` is the height of this node's last
+    /// final block. A validator also passes the certificate to its `ChainTracker`, which halts if the local chain has a
+    /// different block at that height.
     pub fn verify(
         self,
         context: &ChainContext,
@@ -160,7 +164,7 @@ impl Manifest {
     }
 }
 
-/// A manifest whose certificate was checked: only `Manifest::verify` makes one.
+/// A manifest with a verified certificate. Only `Manifest::verify` creates one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedManifest(Manifest);
 
@@ -169,7 +173,7 @@ impl VerifiedManifest {
         &self.0
     }
 
-    /// The final block that the snapshot brings.
+    /// Returns the final block at which the snapshot was taken.
     pub fn tip(&self) -> FinalTip {
         FinalTip::of(&self.0.header, &self.0.certificate)
     }

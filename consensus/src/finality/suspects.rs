@@ -1,4 +1,4 @@
-//! Who was caught at what, and the headers in which a second one would be noticed.
+//! Records misbehaving validators, and keeps recent headers to detect proposer equivocation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,24 +7,25 @@ use mesh30k_ledger::types::{Epoch, Height, NodeId, Round};
 
 use super::evidence::{Evidence, header_key};
 
-/// Headers kept for comparison; beyond it the lowest heights go first.
+/// Maximum number of headers kept for comparison. The lowest heights are evicted first.
 pub(super) const MAX_WATCHED_HEADERS: usize = 256;
 
 /// A kind of misbehaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Offence {
-    /// Two votes.
+    /// Two conflicting votes.
     DoubleVote,
-    /// Two headers.
+    /// Two conflicting headers.
     DoubleHeader,
-    /// A vote that re-execution refutes.
+    /// A vote whose execution result differs from this node's result.
     RefutedVote,
 }
 
-/// What may be proposed once only; the height first, so that pruning is a split.
+/// The position of a header: (height, epoch, round, term, proposer). A proposer may sign at most one header per
+/// position. The height comes first, so that old headers can be pruned with `split_off`.
 pub(super) type HeaderKey = (Height, Epoch, Round, u64, NodeId);
 
-/// Bounded memory of misbehaviour: one piece of evidence per validator and kind.
+/// A bounded record of misbehaviour, with one evidence item per validator and offence.
 #[derive(Clone, Debug)]
 pub(super) struct Suspects {
     fork_size: usize,
@@ -35,7 +36,8 @@ pub(super) struct Suspects {
 }
 
 impl Suspects {
-    /// For a set of `validators`: a third of them, rounded up, can fork the chain.
+    /// Creates an empty record. `validators` is the size of the validator set. A third of the set, rounded up, is
+    /// enough to fork the chain.
     pub(super) fn new(validators: usize) -> Self {
         Self {
             fork_size: validators.div_ceil(3),
@@ -46,7 +48,7 @@ impl Suspects {
         }
     }
 
-    /// Keeps a verified header; returns an earlier different one of the same key.
+    /// Stores a verified header. Returns the earlier header at the same position if the two differ.
     pub(super) fn watch(&mut self, signed: SignedHeader) -> Option<SignedHeader> {
         let key = header_key(&signed.header);
         if let Some(known) = self.headers.get(&key) {
@@ -59,12 +61,12 @@ impl Suspects {
         None
     }
 
-    /// Whether this is the first such offence of the validator.
+    /// Records an offence. Returns whether it is the validator's first of this kind.
     pub(super) fn note(&mut self, node: NodeId, offence: Offence) -> bool {
         self.noted.insert((node, offence))
     }
 
-    /// Notes an offence that is proven by signatures alone.
+    /// Records an equivocation with its evidence. Returns whether this is the validator's first offence of this kind.
     pub(super) fn convict(&mut self, node: NodeId, offence: Offence, evidence: Evidence) -> bool {
         let first = self.note(node, offence);
         if first {
@@ -74,17 +76,17 @@ impl Suspects {
         first
     }
 
-    /// Whether the convicted could fork the chain.
+    /// Returns whether enough validators have provably equivocated to fork the chain.
     pub(super) fn too_many(&self) -> bool {
         self.convicted.len() >= self.fork_size
     }
 
-    /// Evidence of all convictions.
+    /// Returns the evidence for all proven offences.
     pub(super) fn proofs(&self) -> &[Evidence] {
         &self.proofs
     }
 
-    /// Forgets headers below a height.
+    /// Removes the headers below a height.
     pub(super) fn prune_below(&mut self, height: Height) {
         self.headers = self.headers.split_off(&(height, Epoch(0), Round(0), 0, NodeId(0)));
     }

@@ -1,4 +1,5 @@
-//! What a frame may claim: openraft believes every vote it is shown, so that what nobody may say has to end here.
+//! Validation of the vote and term in incoming frames. openraft trusts every vote that it receives, so forged votes
+//! must be rejected here.
 
 use openraft::type_config::AsyncRuntime;
 
@@ -6,15 +7,18 @@ use crate::group::MemberId;
 use crate::raft::frame::Request;
 use crate::raft::type_config::Vote;
 
-/// How far a term may lie above the own one. A group that elects every four seconds needs two years for so many, and whoever raises the
-/// term by so much again and again needs a trillion frames, each of them a write, to reach the last one.
-pub(crate) const TERM_LEAD_MAX: u64 = 1 << 24;
+/// Maximum amount by which a received term may exceed the local term.
+///
+/// The limit does not affect honest members: a group that holds an election every four seconds needs two years to
+/// advance this far. The limit stops an attacker from exhausting the 64-bit term numbers. That attack would now take a
+/// trillion frames, each with a disk write.
+pub(crate) const TERM_JUMP_MAX: u64 = 1 << 24;
 
-/// Whether a request speaks for its sender and for nobody else: a candidate asks for votes for itself, and only who leads sends
-/// entries and snapshots and hands leadership on.
+/// Checks that a request's vote belongs to its sender and fits the request type. A candidate may request votes only for
+/// itself. Only a leader may send entries, snapshots or leadership transfers.
 ///
 /// # Errors
-/// The sentence for the sender.
+/// Returns the error message for the sender.
 pub(crate) fn check_request<RT: AsyncRuntime>(
     request: &Request<RT>,
     from: MemberId,
@@ -23,22 +27,27 @@ pub(crate) fn check_request<RT: AsyncRuntime>(
     let (vote, is_candidate) = (request.vote(), matches!(request, Request::Vote(_) | Request::PreVote(_)));
     let named = vote.leader_id.voted_for;
     if named != from {
-        return Err(format!("node {from} speaks by a vote for node {named}"));
+        return Err(format!("node {from} sent a request with a vote for node {named}"));
     }
     if vote.committed == is_candidate {
-        return Err("a candidate has no majority yet, a leader has one: this vote says otherwise".to_owned());
+        return Err("the Raft vote does not match the request type: a candidate must send an uncommitted vote, and a \
+             leader must send a committed vote"
+            .to_owned());
     }
     check_term(vote, own_term)
 }
 
-/// Whether a group can have come to the term of a vote: nothing follows the last one.
+/// Checks that a vote's term is plausible. Otherwise a peer could jump to the maximum term, after which no election is
+/// possible.
 ///
 /// # Errors
-/// The sentence for who shows the vote.
+/// Returns the error message for the sender.
 pub(crate) fn check_term(vote: &Vote, own_term: u64) -> Result<(), String> {
-    let (term, last) = (vote.leader_id.term, own_term.saturating_add(TERM_LEAD_MAX));
+    let (term, last) = (vote.leader_id.term, own_term.saturating_add(TERM_JUMP_MAX));
     if term > last {
-        return Err(format!("term {term} can't be: this member is in term {own_term} and follows up to {last}"));
+        return Err(format!(
+            "term {term} is too high: this member is in term {own_term} and accepts terms up to {last}"
+        ));
     }
     Ok(())
 }
@@ -52,7 +61,7 @@ mod tests {
     use crate::raft::Opaque;
     use crate::raft::type_config::SnapshotMeta;
 
-    /// Every kind of request by this vote, and whether it is a candidate's.
+    /// Returns one request of each kind with this vote. The flag is `true` for the kinds that a candidate sends.
     fn requests(vote: Vote) -> [(Request<TokioRuntime>, bool); 5] {
         let append = AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
         [
@@ -65,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_speaks_for_another_or_from_a_term_that_can_t_be() {
+    fn rejects_forged_votes_and_implausible_terms() {
         let admitted = |vote: Vote, from| requests(vote).map(|(request, _)| check_request(&request, from, 7).is_ok());
         let candidates = requests(Vote::new(1, 1)).map(|(_, is_candidate)| is_candidate);
         assert_eq!(admitted(Vote::new(8, 3), 3), candidates);
@@ -75,8 +84,8 @@ mod tests {
         {
             assert_eq!(admitted(vote, 3), [false; 5], "{vote}");
         }
-        assert!(check_term(&Vote::new(7 + TERM_LEAD_MAX, 3), 7).is_ok());
-        assert!(check_term(&Vote::new(8 + TERM_LEAD_MAX, 3), 7).is_err());
+        assert!(check_term(&Vote::new(7 + TERM_JUMP_MAX, 3), 7).is_ok());
+        assert!(check_term(&Vote::new(8 + TERM_JUMP_MAX, 3), 7).is_err());
         assert!(check_term(&Vote::new(u64::MAX, 3), u64::MAX).is_ok(), "the limit does not overflow");
     }
 }

@@ -1,95 +1,99 @@
-//! How a group keeps time, what it keeps, and what it waits for.
+//! Configuration of a Raft group: timeouts, durability and log retention.
 
 use openraft::{Config, SnapshotPolicy};
 
 use crate::group::{GroupId, MemberId, StoreId};
 use crate::raft::GroupError;
 
-/// Clockwork of a group, in milliseconds.
+/// Heartbeat intervals and election timeouts of a group, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Between two heartbeats of a leader.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// A heartbeat is left out if the follower answered anything this recently.
+    /// A heartbeat is skipped if the follower responded to any request within this interval.
     pub heartbeat_min_ms: u64,
-    /// A follower waits at least this long before it stands for election, counted from the end of its leader's lease. An answer to a
-    /// request for a vote may take as long: no longer round trip elects anybody.
+    /// Minimum election timeout, counted from the end of the leader's lease. It is also the timeout for vote requests,
+    /// so elections fail if the round-trip time between members exceeds it.
     pub election_min_ms: u64,
-    /// And at most this long; drawn anew for each election. openraft's lease of a leader is as long as this, too, and so long
-    /// entries may be on their way before they are sent again.
+    /// Maximum election timeout. The actual timeout is chosen randomly for each election. This is also the length of
+    /// openraft's leader lease, and the timeout after which entries are resent.
     pub election_max_ms: u64,
 }
 
 impl Timing {
-    /// The global group: somebody stands 950 to 1200 ms after it heard the leader last (600 ms of lease, then 350 to 600 ms), which
-    /// is within the 600 to 1200 ms that are wanted of an election timeout. The longest round trip between data centres takes 315 ms.
+    /// Timing of the global group. An election starts 950 to 1200 ms after the last message from the leader: a 600 ms
+    /// lease plus a timeout of 350 to 600 ms. This is within the target range of 600 to 1200 ms. The minimum timeout
+    /// exceeds the longest round trip between data centres, which is 315 ms.
     pub const GLOBAL: Self =
         Self { heartbeat_ms: 100, heartbeat_min_ms: 50, election_min_ms: 350, election_max_ms: 600 };
 
-    /// Sector groups, of which a machine may host hundreds: slow enough to cost little while idle, and a new coordinator within
-    /// 5 s. Somebody stands 3.5 to 4 s after it heard the leader last: 2 s of lease, then 1.5 to 2 s of election timeout.
+    /// Timing of sector groups. A machine may host hundreds of them, so the intervals are long to keep the idle cost
+    /// low. A new coordinator is still elected within 5 s. An election starts 3.5 to 4 s after the last message from
+    /// the leader: a 2 s lease plus a timeout of 1.5 to 2 s.
     pub const SECTOR: Self =
         Self { heartbeat_ms: 1000, heartbeat_min_ms: 300, election_min_ms: 1550, election_max_ms: 2000 };
 }
 
-/// When an append counts as done. Votes are on disk before they leave, whatever this says.
+/// Determines whether a log append is acknowledged before or after fsync. Votes are always synced before they are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// Once it is on disk: what is acknowledged survives a power cut of all members.
+    /// Acknowledge after fsync. Acknowledged entries survive even if all members lose power.
     Synced,
-    /// At once: the end of a process loses nothing, a power cut may lose the last half second. A member that lost
-    /// entries gets them from the leader again; until then it counts as the one that may fail.
+    /// Acknowledge immediately. A process crash loses nothing, but a power loss may lose the last half second of
+    /// entries. The leader resends lost entries. Until then, the affected member counts against the group's fault
+    /// tolerance.
     Unsynced,
 }
 
-/// How much of the log stays.
+/// Snapshot and log compaction policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Entries between two snapshots.
+    /// Number of entries between snapshots.
     pub snapshot_every: u64,
-    /// Entries kept behind a snapshot, so that a member that was briefly away needs no snapshot.
+    /// Number of entries retained before the last snapshot, so that a briefly disconnected member can catch up from the
+    /// log.
     pub keep: u64,
-    /// Entries purged at once.
+    /// Number of entries purged per batch.
     pub purge_batch: u64,
 }
 
 impl Retention {
-    /// What every group uses unless told otherwise.
+    /// The default policy for all groups.
     pub const DEFAULT: Self = Self { snapshot_every: 1024, keep: 256, purge_batch: 512 };
 }
 
-/// Everything a group needs to know about itself.
+/// The configuration of one Raft group on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupConfig {
     pub id: GroupId,
-    /// Which member this node is.
+    /// This node's member id.
     pub me: MemberId,
     /// The id of this node's data directory, sent with every request and response.
     pub store_id: StoreId,
-    /// Clockwork.
+    /// Heartbeat intervals and election timeouts.
     pub timing: Timing,
-    /// What an append waits for.
+    /// Whether appends wait for fsync.
     pub durability: Durability,
-    /// What stays of the log.
+    /// Snapshot and log compaction policy.
     pub retention: Retention,
 }
 
 impl GroupConfig {
-    /// The global group of an epoch and generation.
+    /// Returns the preset for the global group of an epoch and generation.
     #[must_use]
     pub const fn global(epoch: u32, generation: u32, me: MemberId, store_id: StoreId) -> Self {
         let id = GroupId::global(epoch, generation);
         Self { id, me, store_id, timing: Timing::GLOBAL, durability: Durability::Synced, retention: Retention::DEFAULT }
     }
 
-    /// A sector's group.
+    /// Returns the preset for a sector group.
     #[must_use]
     pub const fn sector(id: GroupId, me: MemberId, store_id: StoreId) -> Self {
         let (timing, durability) = (Timing::SECTOR, Durability::Unsynced);
         Self { id, me, store_id, timing, durability, retention: Retention::DEFAULT }
     }
 
-    /// openraft's configuration.
+    /// Builds and validates the openraft configuration.
     pub(crate) fn openraft(&self) -> Result<Config, GroupError> {
         let config = Config {
             cluster_name: self.id.to_string(),
@@ -98,17 +102,20 @@ impl GroupConfig {
             election_timeout_min: self.timing.election_min_ms,
             election_timeout_max: self.timing.election_max_ms,
             enable_pre_vote: Some(true),
-            // A leader that comes back in its own term may lack entries that others have of it, and does not know what is
-            // committed: it would propose a second block at a height it has proposed already, and be convicted for it.
+            // A restarted leader must not resume leading its old term. It may have lost entries that it already
+            // replicated, and it does not know the commit index. It could therefore propose a second block at the same
+            // height and be slashed.
             enable_leader_restore: Some(false),
-            // A member that lost entries, by a power cut or with its disk, is sent them again; else it would never follow this leader.
+            // Resend entries that a member lost through a power loss or disk failure. Otherwise it could never catch up
+            // with this leader.
             allow_log_reversion: Some(self.durability == Durability::Unsynced),
-            // One frame on loopback or across an ocean; a lost one is sent again.
+            // A snapshot is sent as a single frame, so the timeout must be long enough for an intercontinental
+            // transfer. A lost frame is resent.
             install_snapshot_timeout: 20_000,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.retention.snapshot_every),
             max_in_snapshot_log_to_keep: self.retention.keep,
             purge_batch_size: self.retention.purge_batch,
-            // A snapshot helps only those who are farther behind than the log reaches.
+            // Send a snapshot only to members that are too far behind to catch up from the retained log.
             replication_lag_threshold: self
                 .retention
                 .snapshot_every
@@ -130,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn presets_are_valid_and_quiet_heartbeats_cannot_cause_elections() {
+    fn presets_are_valid_and_tolerate_skipped_heartbeats() {
         for timing in [Timing::GLOBAL, Timing::SECTOR] {
             let mut group = GroupConfig::global(0, 0, 1, StoreId([0; 32]));
             group.timing = timing;

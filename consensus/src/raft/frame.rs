@@ -1,4 +1,4 @@
-//! What members say to each other.
+//! Wire format of Raft requests and responses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,30 +16,31 @@ use crate::group::{MemberId, StoreId};
 use crate::raft::Opaque;
 use crate::raft::type_config::{RaftConfig, SnapshotMeta, Vote};
 
-/// Version of the frames; another one is refused.
+/// Frame format version. Frames with any other version are rejected.
 const FRAME_VERSION: u8 = 1;
 
-/// Whether a data directory is the one registered for a member; the error is the sentence its operator should read.
+/// Checks that a data directory id is the one registered for a member. On failure, it returns a message for that
+/// member's operator.
 pub type PeerCheck = Arc<dyn Fn(MemberId, &StoreId) -> Result<(), String> + Send + Sync>;
 
-/// For tests and single-user setups: every data directory is welcome.
+/// Returns a check that accepts every data directory, for tests and single-user setups.
 #[must_use]
 pub fn accept_any_peer() -> PeerCheck {
     Arc::new(|_, _| Ok(()))
 }
 
-/// Whether a member votes in a group, by the word of whoever made the group. Asked at every request, so that it may change while the group
-/// runs.
+/// Returns whether a member is a voter. The code that starts the group supplies this check. It is called for every
+/// request, so the voter set may change while the group runs.
 pub type VoterCheck = Arc<dyn Fn(MemberId) -> bool + Send + Sync>;
 
-/// The voters of a group that never change.
+/// Returns a check for a fixed set of voters.
 #[must_use]
 pub fn fixed_voters(voters: impl IntoIterator<Item = MemberId>) -> VoterCheck {
     let voters: BTreeSet<MemberId> = voters.into_iter().collect();
     Arc::new(move |member| voters.contains(&member))
 }
 
-/// Who sends, and from which disk: first in every request and response.
+/// The sender's member id and data directory id. They precede the body of every request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sender {
     pub(crate) member: MemberId,
@@ -57,7 +58,7 @@ pub(crate) enum Request<RT: AsyncRuntime> {
 }
 
 impl<RT: AsyncRuntime> Request<RT> {
-    /// By which vote its sender speaks.
+    /// Returns the sender's Raft vote. It contains the sender's term and the id of the leader or candidate.
     pub(crate) fn vote(&self) -> &Vote {
         match self {
             Self::Vote(request) | Self::PreVote(request) => &request.vote,
@@ -80,7 +81,7 @@ pub(crate) enum Response<RT: AsyncRuntime> {
 }
 
 impl<RT: AsyncRuntime> Response<RT> {
-    /// The vote that whoever asked may have to follow.
+    /// Returns the responder's Raft vote. The requester must adopt it if it is higher than its own.
     pub(crate) const fn vote(&self) -> Option<&Vote> {
         match self {
             Self::Vote(response) | Self::PreVote(response) => Some(&response.vote),
@@ -91,13 +92,13 @@ impl<RT: AsyncRuntime> Response<RT> {
     }
 }
 
-/// Version, sender, body.
+/// Encodes a frame as version, sender and body.
 pub(crate) fn encode<T: Serialize>(sender: Sender, body: &T) -> Result<Bytes, String> {
     let head = postcard::to_stdvec(&(FRAME_VERSION, sender)).map_err(|e| e.to_string())?;
     postcard::to_extend(body, head).map(Bytes::from).map_err(|e| e.to_string())
 }
 
-/// Reads [`encode`]'s bytes; nothing may follow them.
+/// Decodes the output of [`encode`]. Rejects trailing bytes.
 pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<(Sender, T), String> {
     let Some((version, rest)) = frame.split_first() else { return Err("empty frame".to_owned()) };
     if *version != FRAME_VERSION {
@@ -106,5 +107,5 @@ pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<(Sender, T), S
     let malformed = |e: postcard::Error| format!("malformed frame: {e}");
     let (sender, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
     let (body, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
-    if rest.is_empty() { Ok((sender, body)) } else { Err(format!("malformed frame: {} bytes too many", rest.len())) }
+    if rest.is_empty() { Ok((sender, body)) } else { Err(format!("malformed frame: {} trailing bytes", rest.len())) }
 }

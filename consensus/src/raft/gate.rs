@@ -1,4 +1,5 @@
-//! Whom a member follows: not a leader that wants something ordered which this member would not vote on for a long time.
+//! Admission control for incoming Raft requests. A member stops following a leader if the application rejects one of
+//! that leader's entries. An example is a block whose timestamp is far in the future.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -13,25 +14,28 @@ use crate::group::{GroupId, MemberId};
 use crate::raft::frame::Request;
 use crate::raft::type_config::{RaftConfig, Vote};
 
-/// Stands before Raft: an append with an entry that the application does not admit is not handed on, and neither is anything else
-/// of that leader in that term, heartbeats included. To Raft this is a lost message, which is always safe; a leader that most
-/// members do not hear loses its office, and its entry with it. An entry that is committed already passes: a majority took it.
+/// Filters requests before they reach Raft.
 ///
-/// While the member is read-only, for want of room on its disk, nothing passes that would have to be written, but while it leads:
-/// then its vote for a successor is still needed, and takes a few bytes.
+/// If the application's policy rejects an entry, the gate drops the append that contains it. It also drops all further
+/// appends from that leader in that term, including heartbeats. Raft treats this as message loss, which is always safe.
+/// If a majority of the members drop the leader's messages, they elect a new leader and the entry is discarded.
+/// Committed entries always pass, because a majority has accepted them.
 ///
-/// The member may also refuse a leader for the rest of its term, whatever it brings.
+/// A member becomes read-only when its disk is nearly full. The gate then rejects requests that require a write. A
+/// read-only leader is exempt, because it must still vote for a successor, and a vote takes only a few bytes.
+///
+/// With `refuse_term`, the member can also reject all requests from the current leader for the rest of the term.
 pub(crate) struct Gate {
     group: GroupId,
     entry_policy: Option<EntryPolicy>,
     refused: Mutex<Option<Refused>>,
-    /// The term whose leader is refused; [`NO_TERM`] where none is.
+    /// Requests from the leader of this term are rejected. [`NO_TERM`] disables the check.
     refused_term: AtomicU64,
     heard: AtomicU64,
     read_only: AtomicBool,
 }
 
-/// Nobody leads this term: the first election is for the one after it.
+/// Sentinel term. Term 0 never has a leader, because the first election is for term 1.
 const NO_TERM: u64 = 0;
 
 struct Refused {
@@ -56,7 +60,7 @@ impl Gate {
         self.refused_term.store(term.unwrap_or(NO_TERM), Ordering::Relaxed);
     }
 
-    /// Appends and heartbeats that passed since the start.
+    /// Returns the number of appends and heartbeats admitted since startup.
     pub(crate) fn heard(&self) -> u64 {
         self.heard.load(Ordering::Relaxed)
     }
@@ -69,11 +73,11 @@ impl Gate {
         self.read_only.load(Ordering::Relaxed)
     }
 
-    /// Whether there is room for what a request leads to.
+    /// Rejects requests that require a write while the member is read-only.
     ///
     /// # Errors
-    /// The sentence for who asks.
-    pub(crate) fn has_room_for<RT: AsyncRuntime>(
+    /// Returns the error message for the sender.
+    pub(crate) fn check_writable<RT: AsyncRuntime>(
         &self,
         request: &Request<RT>,
         me: MemberId,
@@ -81,34 +85,32 @@ impl Gate {
     ) -> Result<(), String> {
         let is_written = match request {
             Request::Vote(_) | Request::PreVote(_) | Request::Snapshot { .. } => true,
-            // A heartbeat says who leads; a new term is a few bytes.
+            // Allow heartbeats, so that the member still knows who the leader is. Storing a new term takes only a few
+            // bytes.
             Request::Append(append) => !append.entries.is_empty(),
             Request::TransferLeader(transfer) => *transfer.to_node_id() == me,
         };
         if is_written && !is_leader && self.is_read_only() {
             return Err(format!(
-                "the disk of node {me} is nearly full: it takes nothing and votes for nobody until there is room"
+                "the disk of node {me} is nearly full: it rejects entries and vote requests until space is freed"
             ));
         }
         Ok(())
     }
 
-    /// Whether the leader that speaks by this vote is listened to.
-    ///
-    /// # Errors
-    /// The sentence for the leader.
+    /// Checks that this member has not blocked the leader's term with `refuse_term`.
     pub(crate) fn follows(&self, leader: &Vote) -> Result<(), String> {
         let term = leader.leader_id().term;
         if term != NO_TERM && term == self.refused_term.load(Ordering::Relaxed) {
-            return Err(format!("this member takes nothing more from the leader of term {term}"));
+            return Err(format!("this member rejects all requests from the leader of term {term}"));
         }
         Ok(())
     }
 
-    /// Whether an append may pass.
+    /// Checks whether an append may be passed to Raft.
     ///
     /// # Errors
-    /// The sentence for the leader.
+    /// Returns the error message for the leader.
     pub(crate) fn admit<RT: AsyncRuntime>(&self, append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), String> {
         self.follows(&append.vote)?;
         self.admit_entries(append)?;
@@ -129,7 +131,7 @@ impl Gate {
         for entry in append.entries.iter().filter(|entry| Some(entry.log_id.index) > committed) {
             let EntryPayload::Normal(bytes) = &entry.payload else { continue };
             if let Err(sentence) = entry_policy(&bytes.0) {
-                tracing::warn!(group = %self.group, index = entry.log_id.index, "not taken from the leader: {sentence}");
+                tracing::warn!(group = %self.group, index = entry.log_id.index, "rejected entry from leader: {sentence}");
                 *refused = Some(Refused { leader: append.vote, index: entry.log_id.index, entry: bytes.0.clone() });
                 return Err(sentence);
             }

@@ -1,4 +1,4 @@
-//! All groups of a process.
+//! The set of Raft groups in a process.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,27 +15,28 @@ use crate::raft::{Group, GroupConfig, GroupError, STEP_DOWN_MAX, serve};
 use crate::storage::KvStore;
 use crate::transport::{RaftLane, Transport};
 
-/// What the groups of a process share.
+/// The identity and resources shared by all groups of a process.
 #[derive(Clone)]
 pub struct GroupSetConfig {
     pub me: MemberId,
     pub store_id: StoreId,
-    /// The one database.
+    /// The shared database.
     pub store: Arc<dyn KvStore>,
-    /// The way to the others.
+    /// The transport to other members.
     pub transport: Arc<dyn Transport>,
-    /// Whose data directories are welcome.
+    /// Validates the data directory ids of peers.
     pub check: PeerCheck,
 }
 
-/// The groups of a process, by name; clones are handles of the same set.
+/// The Raft groups of a process, indexed by id. Clones share the same set.
 pub struct GroupSet<RT: AsyncRuntime> {
     config: Arc<GroupSetConfig>,
     groups: Arc<RwLock<BTreeMap<GroupId, Slot<RT>>>>,
     read_only: Arc<AtomicBool>,
 }
 
-/// A name is taken from the moment its start begins, so that two starts cannot share a log.
+/// The state of a group in the set. A group's id is reserved before startup begins, so that two concurrent starts
+/// cannot share a log.
 enum Slot<RT: AsyncRuntime> {
     Starting,
     Running(Group<RT>),
@@ -52,13 +53,13 @@ impl<RT: AsyncRuntime> Clone for GroupSet<RT> {
 }
 
 impl<RT: AsyncRuntime> GroupSet<RT> {
-    /// An empty set.
+    /// Creates an empty set.
     #[must_use]
     pub fn new(config: GroupSetConfig) -> Self {
         Self { config: Arc::new(config), groups: Arc::default(), read_only: Arc::default() }
     }
 
-    /// The preset configuration of a group of this process.
+    /// Returns the preset configuration for a group on this node.
     #[must_use]
     pub fn preset(&self, id: GroupId) -> GroupConfig {
         let (me, store_id) = (self.config.me, self.config.store_id);
@@ -68,10 +69,10 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         }
     }
 
-    /// Starts a group that takes requests from `voters` alone.
+    /// Starts a group. It accepts requests only from members that pass the `voters` check.
     ///
     /// # Errors
-    /// [`GroupError::Running`] if it runs already, else what [`Group::start`] refuses.
+    /// Returns [`GroupError::Running`] if the group is already running, or any error from [`Group::start`].
     pub async fn start(
         &self,
         config: GroupConfig,
@@ -96,10 +97,10 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         started
     }
 
-    /// Stops a group and forgets it; its log stays.
+    /// Stops a group and removes it from the set. Its log is kept.
     ///
     /// # Errors
-    /// [`GroupError::Unknown`] if it does not run here.
+    /// Returns [`GroupError::Unknown`] if the group is not running on this node.
     pub async fn stop(&self, id: GroupId) -> Result<(), GroupError> {
         let group = self.get(id).ok_or(GroupError::Unknown { group: id })?;
         group.shutdown().await;
@@ -107,35 +108,35 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         Ok(())
     }
 
-    /// Hands on the leadership of all groups that this node leads, at once; returns after [`STEP_DOWN_MAX`] at the latest. Whether
-    /// it leads none then.
+    /// Concurrently transfers leadership of all groups that this node leads, waiting at most [`STEP_DOWN_MAX`]. Returns
+    /// `true` if the node no longer leads any group.
     pub async fn step_down_all(&self) -> bool {
         let groups = self.ids().into_iter().filter_map(|id| self.get(id));
         let handed = join_all(groups.map(|group| async move { group.step_down(STEP_DOWN_MAX).await })).await;
         handed.into_iter().all(|is_without| is_without)
     }
 
-    /// What [`Group::set_read_only`] says, for all groups, and for those that start later.
+    /// Applies [`Group::set_read_only`] to all groups, including those started later.
     pub fn set_read_only(&self, read_only: bool) {
         self.read_only.store(read_only, Ordering::Relaxed);
         self.ids().into_iter().filter_map(|id| self.get(id)).for_each(|group| group.set_read_only(read_only));
     }
 
-    /// Stops all groups; those that this node leads are led by others then, where there are others.
+    /// Transfers leadership where possible, then stops all groups.
     pub async fn stop_all(&self) {
         self.step_down_all().await;
         self.end_all().await;
     }
 
-    /// Stops all groups without a word to the others, as a crash would.
+    /// Stops all groups without transferring leadership. To peers, this looks like a crash.
     pub async fn end_all(&self) {
         for id in self.ids() {
-            // Stopped meanwhile by somebody else is stopped.
+            // Ignore groups that another task has already stopped.
             self.stop(id).await.ok();
         }
     }
 
-    /// A running group.
+    /// Returns a group if it is running.
     #[must_use]
     pub fn get(&self, id: GroupId) -> Option<Group<RT>> {
         match self.groups.read().unwrap_or_else(PoisonError::into_inner).get(&id) {
@@ -144,7 +145,7 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         }
     }
 
-    /// Names of the running groups.
+    /// Returns the ids of the running groups.
     #[must_use]
     pub fn ids(&self) -> Vec<GroupId> {
         let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
@@ -152,8 +153,8 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         running.map(|(id, _)| *id).collect()
     }
 
-    /// Answers a request another member's [`Transport`] carried here. `from` is who the bridge knows it to be; the
-    /// frame must say the same. Always answers; what is refused says why.
+    /// Handles a request from another member's [`Transport`]. `from` is the sender as authenticated by the transport,
+    /// and must match the sender in the frame. Always returns a response; a refusal includes the reason.
     pub async fn handle(&self, from: MemberId, group: GroupId, lane: RaftLane, request: &[u8]) -> Bytes {
         match self.get(group) {
             Some(running) => running.handle(from, lane, request).await,

@@ -1,4 +1,4 @@
-//! A running group.
+//! The handle to a running Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
@@ -19,7 +19,7 @@ use crate::group::{GroupId, MemberId};
 use crate::raft::frame::{PeerCheck, Sender, VoterCheck};
 use crate::raft::gate::Gate;
 use crate::raft::network::Network;
-use crate::raft::step_down::{TAKE_OVER_MAX, TransferTarget, next_leader};
+use crate::raft::step_down::{TAKEOVER_TIMEOUT, TransferTarget, next_leader};
 use crate::raft::type_config::{RaftConfig, position};
 use crate::raft::{
     GroupConfig, GroupError, Leadership, LeadershipWatch, LogStore, Opaque, ProposeError, RaftLog, StateMachine, serve,
@@ -27,19 +27,19 @@ use crate::raft::{
 use crate::storage::KvStore;
 use crate::transport::{MAX_ENTRY_BYTES, RaftLane, Transport};
 
-/// Proposals of one group that may wait for their response at once.
+/// Maximum number of in-flight proposals per group.
 pub const MAX_PROPOSALS_IN_FLIGHT: usize = 1024;
 
-/// An ordered entry.
+/// The result of a committed and applied proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposed {
-    /// Where it stands in the log.
+    /// The entry's position in the log.
     pub position: LogPosition,
-    /// What the application answered.
+    /// The application's response.
     pub response: Bytes,
 }
 
-/// One group on one node; clones are handles of the same.
+/// A handle to one Raft group on this node. Clones refer to the same group.
 pub struct Group<RT: AsyncRuntime> {
     config: GroupConfig,
     raft: Raft<RaftConfig<RT>, StateMachine<RT>>,
@@ -64,21 +64,21 @@ impl<RT: AsyncRuntime> Clone for Group<RT> {
     }
 }
 
-/// Gives a proposal's place back, however the proposal ends.
-struct Place<'a>(&'a AtomicUsize);
+/// Releases a proposal's in-flight slot when dropped.
+struct InFlightSlot<'a>(&'a AtomicUsize);
 
-impl Drop for Place<'_> {
+impl Drop for InFlightSlot<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl<RT: AsyncRuntime> Group<RT> {
-    /// Opens the group's log, brings the application up to the last committed entry known here, and joins in. Requests are taken from
-    /// `voters` alone.
+    /// Opens the group's log, replays the entries known to be committed and starts Raft. The group accepts requests
+    /// only from members that pass the `voters` check.
     ///
     /// # Errors
-    /// [`GroupError`] when the configuration contradicts itself, the log cannot be trusted or the store fails.
+    /// Returns [`GroupError`] if the configuration is invalid, the log is corrupt or the store fails.
     pub async fn start(
         config: GroupConfig,
         store: Arc<dyn KvStore>,
@@ -98,7 +98,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         let network =
             Network::<RT> { group, me, transport, check: Arc::clone(&check), append_ttl, runtime: PhantomData };
         let log = LogStore::<RT>::new(Arc::new(log));
-        let log = if machine.may_wait() { log.untold() } else { log };
+        let log = if machine.may_wait() { log.hide_committed() } else { log };
         let started = Raft::new(config.me, openraft_config, network, log, machine.clone()).await;
         let raft = started.map_err(|e| GroupError::Stopped { group, reason: e.to_string() })?;
         Ok(Self { config, raft, machine, check, voters, gate, in_flight: Arc::new(AtomicUsize::new(0)) })
@@ -109,11 +109,11 @@ impl<RT: AsyncRuntime> Group<RT> {
         self.config.id
     }
 
-    /// Gives a new group its first members, all voters. Every one of them may call this, with the same list; doing so
-    /// again changes nothing.
+    /// Sets the initial members of a new group, all as voters. Idempotent: every member may call this with the same
+    /// list.
     ///
     /// # Errors
-    /// [`GroupError::NotAMember`] if the list lacks this node, [`GroupError::Stopped`].
+    /// Returns [`GroupError::NotAMember`] if the list does not include this node, or [`GroupError::Stopped`].
     pub async fn initialize(&self, members: &BTreeSet<MemberId>) -> Result<(), GroupError> {
         let nodes: BTreeMap<_, _> = members.iter().map(|member| (*member, EmptyNode::new())).collect();
         match self.raft.initialize(nodes).await {
@@ -125,11 +125,12 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
     }
 
-    /// Orders an entry: returns once it is committed and this node has applied it. Without a majority it waits; put a
-    /// time limit around it, and treat running out of time like [`ProposeError::Uncertain`].
+    /// Proposes an entry and returns once it is committed and applied locally. If no majority is reachable, this waits
+    /// indefinitely. Wrap the call in a timeout, and treat a timeout like [`ProposeError::Uncertain`].
     ///
     /// # Errors
-    /// [`ProposeError`]; only `Uncertain` and `Stopped` leave open whether the entry will be ordered.
+    /// Returns [`ProposeError`]. After `Uncertain` or `Stopped`, the entry may still be committed. After any other
+    /// error, it was not proposed.
     pub async fn propose(&self, entry: impl Into<Bytes>) -> Result<Proposed, ProposeError> {
         let entry = entry.into();
         if entry.len() > MAX_ENTRY_BYTES {
@@ -139,7 +140,7 @@ impl<RT: AsyncRuntime> Group<RT> {
             return Err(ProposeError::ReadOnly);
         }
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
-        let place = Place(&self.in_flight);
+        let place = InFlightSlot(&self.in_flight);
         if before >= MAX_PROPOSALS_IN_FLIGHT {
             return Err(ProposeError::Busy { in_flight: before, limit: MAX_PROPOSALS_IN_FLIGHT });
         }
@@ -153,32 +154,32 @@ impl<RT: AsyncRuntime> Group<RT> {
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 Err(ProposeError::NotLeader { leader: forward.leader_id })
             }
-            // The rest belongs to changes of members and conditional writes, which a proposal never is.
+            // The remaining errors occur only for membership changes and conditional writes.
             Err(RaftError::APIError(_)) => Err(ProposeError::NotLeader { leader: None }),
             Err(RaftError::Fatal(_)) => Err(ProposeError::Stopped),
         }
     }
 
-    /// Answers a request of the member `from`, whom the bridge has authenticated.
+    /// Handles a request from member `from`, which the transport has authenticated.
     pub async fn handle(&self, from: MemberId, lane: RaftLane, request: &[u8]) -> Bytes {
         let me = Sender { member: self.config.me, store_id: self.config.store_id };
         let Self { raft, machine, gate, check, voters, .. } = self;
-        serve::serve(&serve::Answering { raft, machine, gate, check, voters }, me, from, lane, request).await
+        serve::serve(&serve::ServeContext { raft, machine, gate, check, voters }, me, from, lane, request).await
     }
 
-    /// Term, leader, and whether it is this node.
+    /// Returns the current term and leader.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         Leadership::of(&self.raft.server_metrics().borrow_watched())
     }
 
-    /// Hears of changes of leadership.
+    /// Subscribes to leadership changes.
     #[must_use]
     pub fn watch(&self) -> LeadershipWatch<RT> {
         LeadershipWatch::new(self.raft.server_metrics())
     }
 
-    /// The leader, if one is known.
+    /// Returns the leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<MemberId> {
         self.leadership().leader
@@ -189,41 +190,47 @@ impl<RT: AsyncRuntime> Group<RT> {
         self.leadership().term
     }
 
-    /// Whether this node leads.
+    /// Returns whether this node is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.leadership().is_leader
     }
 
-    /// Whether this node leads and has applied everything its predecessors left: only then may it propose on top.
+    /// Returns whether this node is the leader and has applied all entries of earlier terms. Only then may it propose
+    /// entries that depend on the current state.
     #[must_use]
     pub fn is_ready_leader(&self) -> bool {
         let now = self.leadership();
         now.is_leader && self.last_applied().is_some_and(|applied| applied.term == now.term)
     }
 
-    /// The last entry the application was given.
+    /// Returns the position of the last applied entry.
     #[must_use]
     pub fn last_applied(&self) -> Option<LogPosition> {
         self.raft.metrics().borrow_watched().last_applied.as_ref().map(position)
     }
 
-    /// The voters, by the newest membership in the log.
+    /// Returns the voters in the log's latest membership configuration.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<MemberId> {
         self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
-    /// Asks another voter to take over. Returns once the request is out; watch the leadership for the outcome.
+    /// Starts a leadership transfer to another voter. Returns once the request is sent. Use `watch` to learn the
+    /// outcome.
     ///
     /// # Errors
-    /// [`GroupError::Stopped`].
+    /// Returns [`GroupError::Stopped`] if the group has stopped.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), GroupError> {
         self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
     }
 
-    /// If this member follows `gone`, it honours its lease no more in this term: it stands after the bare election timeout, and lets
-    /// others stand, even while it hears that leader again. The leader stays as long as every member hears it in time.
+    /// Revokes the leader lease of member `gone` for the rest of the term. Does nothing unless `gone` is the current
+    /// leader.
+    ///
+    /// This member can then start an election or grant votes without waiting for the lease to expire, even if
+    /// heartbeats resume. If the leader is in fact still running, it keeps its role as long as its heartbeats reach
+    /// every member in time.
     pub async fn revoke_lease(&self, gone: MemberId) {
         let (leader, vote) = {
             let receiver = self.raft.server_metrics();
@@ -231,21 +238,24 @@ impl<RT: AsyncRuntime> Group<RT> {
             (metrics.current_leader, metrics.vote)
         };
         if leader == Some(gone) && gone != self.config.me {
-            // To whoever is not its target, a transfer means just that. A group that has stopped has no lease.
+            // openraft has no API to revoke a lease. As a workaround, request a leadership transfer to `gone`, which
+            // cancels the lease on every other member. Errors are ignored, because a stopped group has no lease.
             self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, gone, None)).await.ok();
         }
     }
 
-    /// Hands leadership on if this node has it, and returns once another leads: to the voter that is furthest along among those
-    /// heard of lately, to the next one if that does not take it. Returns early when there is nobody, and after `within` whatever
-    /// comes of it. Whether this node is without the office then.
+    /// Transfers leadership if this node is the leader, and waits until another node leads. Returns `true` if this node
+    /// is no longer the leader.
+    ///
+    /// The target is the most up-to-date voter that responded recently. If that voter does not take over, the next one
+    /// is tried. The call gives up after `within`, or immediately if no voter has responded recently.
     pub async fn step_down(&self, within: Duration) -> bool {
         if !self.is_leader() {
             return true;
         }
         let handed = RaftConfig::<RT>::timeout(within, self.ask_each_in_turn()).await;
         if handed.is_err() || self.is_leader() {
-            tracing::warn!(group = %self.id(), "no other voter took over leadership; the others have to elect");
+            tracing::warn!(group = %self.id(), "leadership transfer failed; the remaining voters must hold an election");
         }
         !self.is_leader()
     }
@@ -258,8 +268,8 @@ impl<RT: AsyncRuntime> Group<RT> {
             if self.transfer_leader(to).await.is_err() {
                 return;
             }
-            // Who does not answer in time is asked again after the others.
-            RaftConfig::<RT>::timeout(TAKE_OVER_MAX, self.another_leads()).await.ok();
+            // If the voter does not take over in time, try the other voters before retrying it.
+            RaftConfig::<RT>::timeout(TAKEOVER_TIMEOUT, self.another_leads()).await.ok();
         }
         self.another_leads().await;
     }
@@ -287,58 +297,62 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
     }
 
-    /// Takes nothing more from the leader of this term; nothing is refused with `None`. A leader that so many refuse that it is without a
-    /// majority loses its office to an election; fewer harm nobody but themselves, who stay behind until the next term.
+    /// Rejects all further appends and snapshots from the leader of `term`. `None` clears the setting.
+    ///
+    /// If enough members do this that the leader loses its majority, they elect a new leader. Otherwise only the
+    /// rejecting members are affected: they fall behind until the next term.
     pub fn refuse_term(&self, term: Option<u64>) {
         self.gate.refuse_term(term);
     }
 
-    /// How often a leader was heard since the start: two answers that differ say that one was heard in between.
+    /// Returns the number of appends and heartbeats accepted since startup. If the value changes between two calls,
+    /// this member has heard from a leader in the meantime.
     #[must_use]
     pub fn heard(&self) -> u64 {
         self.gate.heard()
     }
 
-    /// Whether this node may write no more, for want of room on its disk: then it proposes nothing, takes no entries, votes for
-    /// nobody and does not stand for election. It still hears who leads. One that leads should [step down](Self::step_down) as well.
+    /// Enables or disables read-only mode, which is used when the disk is nearly full. A read-only member does not
+    /// propose, accept entries, vote or start elections, but still receives heartbeats. A leader should also [step
+    /// down](Self::step_down).
     pub fn set_read_only(&self, read_only: bool) {
         self.gate.set_read_only(read_only);
         self.raft.runtime_config().elect(!read_only);
     }
 
-    /// Lets a node follow without a vote; returns once it has caught up. Leader only.
+    /// Adds a non-voting member and waits until it has caught up. Must be called on the leader.
     ///
     /// # Errors
-    /// [`GroupError::NotLeader`], [`GroupError::Membership`], [`GroupError::Stopped`].
+    /// Returns [`GroupError::NotLeader`], [`GroupError::Membership`] or [`GroupError::Stopped`].
     pub async fn add_learner(&self, learner: MemberId) -> Result<(), GroupError> {
         let added = self.raft.add_learner(learner, EmptyNode::new(), true).await;
         added.map(drop).map_err(|e| self.change_error(e))
     }
 
-    /// Changes the voters by joint consensus; each must have been added as a learner. Who is no longer a voter leaves.
-    /// Leader only.
+    /// Replaces the voters using joint consensus. New voters must first be added as learners, and removed voters leave
+    /// the group. Must be called on the leader.
     ///
     /// # Errors
-    /// [`GroupError::NotLeader`], [`GroupError::Membership`], [`GroupError::Stopped`].
+    /// Returns [`GroupError::NotLeader`], [`GroupError::Membership`] or [`GroupError::Stopped`].
     pub async fn set_voters(&self, voters: &BTreeSet<MemberId>) -> Result<(), GroupError> {
         let change = ChangeMembers::ReplaceAllVoters(voters.clone());
         let changed = self.raft.change_membership(change, false).await;
         changed.map(drop).map_err(|e| self.change_error(e))
     }
 
-    /// Takes a snapshot now (on request, for tests and for shutting down quickly).
+    /// Triggers a snapshot immediately, for tests and for fast shutdown.
     ///
     /// # Errors
-    /// [`GroupError::Stopped`].
+    /// Returns [`GroupError::Stopped`] if the group has stopped.
     pub async fn snapshot_now(&self) -> Result<(), GroupError> {
         self.raft.trigger().snapshot().await.map_err(|fatal| self.stopped(&fatal))
     }
 
-    /// Stops the group; proposals on their way end in [`ProposeError::Stopped`].
+    /// Stops the group. In-flight proposals fail with [`ProposeError::Stopped`].
     pub async fn shutdown(&self) {
-        // The error is that the core's task had panicked; it is stopped either way.
+        // An error means that the core task panicked. The group is stopped either way.
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(group = %self.id(), %error, "the group's core ended badly");
+            tracing::error!(group = %self.id(), %error, "raft core task terminated abnormally");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Who leads, and how to hear of it.
+//! Leadership state and change notifications.
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
@@ -8,13 +8,13 @@ use openraft::type_config::alias::WatchReceiverOf;
 use crate::group::MemberId;
 use crate::raft::type_config::RaftConfig;
 
-/// A group's leadership as one member sees it.
+/// One member's view of a group's leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership {
     pub term: u64,
     /// The leader, if one is known.
     pub leader: Option<MemberId>,
-    /// Whether this member is it.
+    /// Whether this member is the leader.
     pub is_leader: bool,
 }
 
@@ -25,7 +25,7 @@ impl Leadership {
     }
 }
 
-/// Hears of changes of leadership.
+/// A subscription to leadership changes.
 pub struct LeadershipWatch<RT: AsyncRuntime> {
     receiver: WatchReceiverOf<RaftConfig<RT>, RaftServerMetrics<RaftConfig<RT>>>,
     last: Option<Leadership>,
@@ -36,11 +36,11 @@ impl<RT: AsyncRuntime> LeadershipWatch<RT> {
         Self { receiver, last: None }
     }
 
-    /// Waits for a leadership other than the one it returned last (the first call returns at once); `None` once the
-    /// group has stopped.
+    /// Waits for the next change of term or leader and returns the new state. The first call returns the current state
+    /// immediately. Returns `None` once the group has stopped.
     pub async fn changed(&mut self) -> Option<Leadership> {
         loop {
-            // The guard must not live across an await: openraft writes behind it.
+            // Do not hold the guard across an await, because it blocks openraft's writes.
             let now = Leadership::of(&self.receiver.borrow_and_update());
             if self.last != Some(now) {
                 self.last = Some(now);

@@ -1,4 +1,4 @@
-//! The log as openraft wants to see it.
+//! Adapter from the Raft log to openraft's log storage traits.
 
 use std::fmt::Debug;
 use std::io;
@@ -16,10 +16,10 @@ use crate::raft::RaftLog;
 use crate::raft::type_config::{Entry, LogId, RaftConfig, Vote, log_id, position};
 use crate::transport::MAX_BATCH_BYTES;
 
-/// [`RaftLog`] behind openraft's traits; clones share the log.
+/// Implements openraft's log storage traits for [`RaftLog`]. Clones share the log.
 pub struct LogStore<RT> {
     log: Arc<RaftLog>,
-    tells_committed: bool,
+    reports_committed: bool,
     runtime: PhantomData<fn() -> RT>,
 }
 
@@ -33,14 +33,15 @@ impl<RT> LogStore<RT> {
     /// Wraps an opened log.
     #[must_use]
     pub const fn new(log: Arc<RaftLog>) -> Self {
-        Self { log, tells_committed: true, runtime: PhantomData }
+        Self { log, reports_committed: true, runtime: PhantomData }
     }
 
-    /// Keeps to itself how far the log was known to be committed. openraft applies all of that before a group runs; without it, it
-    /// applies from the application's own position, once a leader has spoken.
+    /// Hides the stored commit index from openraft, which defers log replay until the group is running. Normally
+    /// openraft replays all committed entries before the group starts. With the index hidden, replay begins once a
+    /// leader has reported the commit index. It starts after the application's durable position.
     #[must_use]
-    pub fn untold(self) -> Self {
-        Self { tells_committed: false, ..self }
+    pub fn hide_committed(self) -> Self {
+        Self { reports_committed: false, ..self }
     }
 }
 
@@ -70,7 +71,7 @@ impl<RT: AsyncRuntime> RaftLogReader<RaftConfig<RT>> for LogStore<RT> {
         Ok(self.log.read(start..end, MAX_BATCH_BYTES)?)
     }
 
-    /// Page by page: a member that catches up does not hold its whole backlog in memory.
+    /// Streams entries one page at a time. This avoids loading a lagging member's whole backlog into memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -87,7 +88,7 @@ impl<RT: AsyncRuntime> RaftLogReader<RaftConfig<RT>> for LogStore<RT> {
                     page = entries.into_iter();
                     page.next().map(|entry| (Ok(entry), (log, range, page)))
                 }
-                // An empty range ends the stream after the error.
+                // Yield the error, and set an empty range to end the stream.
                 Err(error) => Some((Err(error.into()), (log, 0..0, page))),
             }
         })
@@ -112,7 +113,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (saved, on_disk) = RaftConfig::<RT>::oneshot();
-        // Nobody waits any more if the receiver is gone: the group is shutting down.
+        // The receiver is dropped only when the group is shutting down.
         self.log.save_vote(vote, Box::new(move |result| drop(saved.send(result))))?;
         let result = on_disk.await.map_err(|_| io::Error::other("the store stopped before the vote was on disk"))?;
         Ok(result?)
@@ -123,7 +124,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        if !self.tells_committed {
+        if !self.reports_committed {
             return Ok(None);
         }
         Ok(self.log.read_committed()?.map(log_id))

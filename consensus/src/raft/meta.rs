@@ -1,4 +1,4 @@
-//! What a group keeps beside its log, each record with a hash of its own.
+//! Checksummed metadata records of a Raft group.
 
 use std::sync::Arc;
 
@@ -9,17 +9,17 @@ use crate::group::GroupId;
 use crate::raft::LogError;
 use crate::storage::{KvStore, Table, WriteBatch};
 
-/// Version of the records; another one is refused.
+/// Record format version. Records with any other version are rejected.
 const FORMAT: u8 = 2;
-/// Domain of the records' hashes.
+/// Domain separator for record hashes.
 const CONTEXT: &str = "mesh30k 2026 raft meta record v2";
-/// Bytes before a record's body: format and hash.
+/// Size of the record prefix: the format byte and the hash.
 const HEAD_BYTES: usize = 1 + blake3::OUT_LEN;
 
-/// Records of one group in the column family `raft_meta`: head of the log, vote, committed position, memberships, snapshot.
+/// One group's records in the `raft_meta` column family: log head, vote, committed position, memberships and snapshot.
 ///
-/// openraft believes what it is handed and panics on a membership or a vote that never was, so that a record with a changed bit
-/// must not get that far: a record is a format byte, a hash over group, tag and body, and the body.
+/// openraft trusts its storage and panics on an invalid membership or vote, so corruption must be detected here. Each
+/// record consists of a format byte, a hash and the body. The hash covers the group id, the record's tag and the body.
 pub(crate) struct MetaTable {
     kv: Arc<dyn KvStore>,
     group: GroupId,
@@ -30,12 +30,12 @@ impl MetaTable {
         Self { kv, group }
     }
 
-    /// The key of a record.
+    /// Returns the database key of a record.
     pub(crate) fn key(&self, tag: &[u8]) -> Vec<u8> {
         [&self.group.key()[..], tag].concat()
     }
 
-    /// A record, if there is one. `what` it is, for the error.
+    /// Reads and verifies a record, if it exists. `what` names the record in error messages.
     pub(crate) fn read<T: DeserializeOwned>(&self, tag: &[u8], what: &'static str) -> Result<Option<T>, LogError> {
         let key = self.key(tag);
         let Some(record) = self.kv.get(Table::RaftMeta, &key)? else { return Ok(None) };
@@ -46,12 +46,12 @@ impl MetaTable {
         }
         let (stored, body) = rest
             .split_first_chunk::<{ blake3::OUT_LEN }>()
-            .ok_or_else(|| damaged(format!("{} bytes are no record", record.len())))?;
+            .ok_or_else(|| damaged(format!("it is too short ({} bytes)", record.len())))?;
         if hash(&key, body) != *stored {
             return Err(damaged("it does not match its hash".to_owned()));
         }
         let (value, rest) = postcard::take_from_bytes(body).map_err(|e| damaged(e.to_string()))?;
-        if rest.is_empty() { Ok(Some(value)) } else { Err(damaged(format!("{} bytes too many", rest.len()))) }
+        if rest.is_empty() { Ok(Some(value)) } else { Err(damaged(format!("it has {} trailing bytes", rest.len()))) }
     }
 
     pub(crate) fn put<T: Serialize>(
@@ -71,7 +71,7 @@ impl MetaTable {
         Ok(())
     }
 
-    /// What is said of a record that cannot be trusted.
+    /// Builds the error for a corrupt record.
     pub(crate) const fn damaged(&self, what: &'static str, reason: String) -> LogError {
         LogError::DamagedMeta { group: self.group, table: Table::RaftMeta.name(), what, reason }
     }

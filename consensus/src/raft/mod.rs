@@ -1,4 +1,22 @@
-//! Raft groups on openraft: one order of entries per group, on a majority of its members.
+//! Multi-group Raft, built on openraft.
+//!
+//! Each group replicates one log of opaque entries to a majority of its members. A process may run the global group,
+//! which orders ledger blocks, and hundreds of sector groups. All of them share one database and one transport.
+//!
+//! # Main types
+//!
+//! - [`GroupSet`] starts and stops the groups of a process and routes incoming requests to them.
+//! - [`Group`] is the handle to one group: proposals, leadership and membership changes.
+//! - [`GroupConfig`] sets a group's [`Timing`], [`Durability`] and [`Retention`].
+//! - [`RaftLog`] stores the entries. [`LogStore`] and [`StateMachine`] adapt the log and the application to openraft.
+//!
+//! # Differences from plain openraft
+//!
+//! - Requests are validated before openraft sees them. The sender must be a voter ([`VoterCheck`]), use its registered
+//!   data directory ([`PeerCheck`]) and present its own vote with a plausible term.
+//! - Log entries are hash-chained and metadata is checksummed. A member with corrupt storage refuses to start.
+//! - The application can reject uncommitted entries from a leader and can apply backpressure.
+//! - A member with a nearly full disk can be made read-only.
 
 mod claim;
 mod config;

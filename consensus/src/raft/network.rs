@@ -1,4 +1,4 @@
-//! openraft's calls to other members, over the transport.
+//! Client side of Raft RPCs: implements openraft's network traits on top of the transport.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -22,32 +22,33 @@ use crate::raft::frame::{PeerCheck, Request, Response, Sender, decode, encode};
 use crate::raft::type_config::{RaftConfig, Snapshot, Vote};
 use crate::transport::{RaftLane, Transport, TransportError};
 
-/// The slowest way that a member may have: a frame gets so much more time for each of its bytes.
+/// Minimum assumed bandwidth between members. Each request's timeout is extended by the time needed to send its frame
+/// at this rate.
 const SLOWEST_BYTES_PER_S: u64 = 1_024 * 1_024;
 
-/// Makes one client per target and lane.
+/// Creates one client per target and lane.
 pub(crate) struct Network<RT> {
     pub(crate) group: GroupId,
     pub(crate) me: Sender,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) check: PeerCheck,
-    /// How long entries may take to be on another member's disk, their size aside. openraft gives them as long as a heartbeat,
-    /// within which no answer comes from another continent, or from a disk that is busy for a moment.
+    /// Timeout for an append, excluding transfer time. openraft's default is the heartbeat interval, which is too short
+    /// for an intercontinental link or a briefly busy disk.
     pub(crate) append_ttl: Duration,
     pub(crate) runtime: PhantomData<fn() -> RT>,
 }
 
-/// Calls one member.
+/// The RPC client for one member.
 pub(crate) struct Client<RT> {
     group: GroupId,
     me: Sender,
     target: MemberId,
-    /// Lane of appends; votes always take the urgent one.
+    /// The lane for appends. Vote requests always use the vote lane.
     lane: RaftLane,
     transport: Arc<dyn Transport>,
     check: PeerCheck,
     append_ttl: Duration,
-    /// The last refusal told to the log, so that a standing one is told once.
+    /// The last error message logged for this peer. Used to avoid logging the same error repeatedly.
     refusal: String,
     runtime: PhantomData<fn() -> RT>,
 }
@@ -110,11 +111,12 @@ impl<RT: AsyncRuntime> Client<RT> {
         };
         let (sender, response) = match decode::<Response<RT>>(&answer) {
             Ok(decoded) => decoded,
-            Err(reason) => return Err(self.refused(format!("its answer is unusable: {reason}"))),
+            Err(reason) => return Err(self.refused(format!("invalid response: {reason}"))),
         };
-        // What a wiped disk promises under an old name counts for nothing: not even its answer is looked at.
+        // Ignore responses from the wrong node. Also ignore a node that has lost its data directory but kept its member
+        // id.
         if sender.member != self.target {
-            return Err(self.refused(format!("node {} answered in its place", sender.member)));
+            return Err(self.refused(format!("the response came from node {} instead", sender.member)));
         }
         if let Err(sentence) = (self.check)(sender.member, &sender.store_id) {
             return Err(self.refused(sentence));
@@ -132,14 +134,14 @@ impl<RT: AsyncRuntime> Client<RT> {
 
     fn refused(&mut self, sentence: String) -> Failure<RT> {
         if self.refusal != sentence {
-            tracing::warn!(group = %self.group, peer = self.target, "no agreement with peer: {sentence}");
+            tracing::warn!(group = %self.group, peer = self.target, "raft request to peer failed: {sentence}");
             self.refusal.clone_from(&sentence);
         }
         RPCError::Unreachable(Unreachable::from_string(sentence))
     }
 
     fn mismatch(&mut self) -> Failure<RT> {
-        self.refused("its answer belongs to another question".to_owned())
+        self.refused("the response does not match the request".to_owned())
     }
 }
 
@@ -154,7 +156,8 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         let ttl = if self.lane == RaftLane::Append { self.append_ttl } else { option.soft_ttl() };
         let is_from_the_start = rpc.prev_log_id.is_none();
         match self.call(self.lane, RPCTypes::AppendEntries, &Request::Append(rpc), ttl).await? {
-            // Nothing can contradict nothing; openraft would panic.
+            // A conflict response is invalid if the append had no previous log id. Reject it, because openraft would
+            // panic.
             Response::Append(AppendEntriesResponse::Conflict) if is_from_the_start => Err(self.mismatch()),
             Response::Append(response) => Ok(response),
             _ => Err(self.mismatch()),

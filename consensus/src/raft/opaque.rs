@@ -1,4 +1,4 @@
-//! Bytes Raft carries without looking inside.
+//! Opaque payloads of Raft entries and responses.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An entry or a response: opaque, cheap to clone.
+/// An entry or response payload that Raft does not interpret. Cheap to clone.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Opaque(pub Bytes);
 

@@ -1,4 +1,4 @@
-//! One group's log in the shared store, chained by hashes so that holes and decay are noticed.
+//! The Raft log of one group in the shared store. Entries are hash-chained to detect gaps and corruption.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,26 +12,27 @@ use crate::group::GroupId;
 use crate::raft::meta::MetaTable;
 use crate::raft::type_config::{Entry, Vote, position};
 use crate::raft::{Durability, LogError};
-use crate::storage::{Durable, KvStore, ScanLimit, Table, WriteBatch, prefix_end};
+use crate::storage::{DurableCallback, KvStore, ScanLimit, Table, WriteBatch, prefix_end};
 
-/// Hash of an entry and of all before it.
+/// Hash of an entry and all its predecessors.
 type ChainHash = [u8; blake3::OUT_LEN];
 
-/// Domain of the chain's hashes.
+/// Domain separator for chain hashes.
 const CHAIN_CONTEXT: &str = "mesh30k 2026 raft log chain v1";
-/// Entries checked at once when a log is opened.
+/// Number of entries read per page when scanning the log.
 const PAGE: ScanLimit = ScanLimit::entries(256);
-/// Entries deleted by one batch of a purge.
+/// Number of entries deleted per purge batch.
 const PURGE_PAGE: u64 = 1024;
 
 const HEAD: &[u8] = b"h";
 const VOTE: &[u8] = b"v";
 const COMMITTED: &[u8] = b"c";
 
-/// The log of one group: entries, vote and committed position.
+/// The persistent Raft state of one group: entries, vote and committed position.
 ///
-/// An entry's record is its chain hash and its bytes; the head names the last entry and its hash, and is written with
-/// every append, truncation and purge in the same batch. So a lost, added or altered record contradicts something.
+/// Each entry is stored with its chain hash. A head record holds the position and hash of the last entry, and is
+/// updated atomically with every append, truncation and purge. Any lost, added or modified record is therefore
+/// detected.
 pub struct RaftLog {
     kv: Arc<dyn KvStore>,
     meta: MetaTable,
@@ -40,18 +41,18 @@ pub struct RaftLog {
     head: Mutex<Head>,
 }
 
-/// Persisted extent of the log.
+/// The persisted bounds of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     /// Last entry removed by a purge.
     purged: Option<LogPosition>,
-    /// Index of the first entry present, or of the next one if there is none.
+    /// Index of the first stored entry, or of the next entry if the log is empty.
     first: u64,
-    /// Chain hash before the first entry.
+    /// Chain hash of the entry that precedes the first stored entry.
     before_first: ChainHash,
-    /// Last entry present.
+    /// Last stored entry.
     last: Option<LogPosition>,
-    /// Chain hash of the last entry (or before the first).
+    /// Chain hash of the last entry, or `before_first` if the log is empty.
     last_hash: ChainHash,
 }
 
@@ -64,17 +65,17 @@ impl Head {
         last_hash: [0; blake3::OUT_LEN],
     };
 
-    /// Index the next entry takes.
+    /// Returns the index of the next entry.
     fn next(&self) -> u64 {
         self.last.map_or(self.first, |last| last.index.saturating_add(1))
     }
 }
 
 impl RaftLog {
-    /// Opens a group's log and checks all of it.
+    /// Opens a group's log and verifies all records.
     ///
     /// # Errors
-    /// [`LogError`] naming the first contradiction.
+    /// Returns a [`LogError`] for the first inconsistency found.
     pub fn open(kv: Arc<dyn KvStore>, group: GroupId, durability: Durability) -> Result<Self, LogError> {
         let meta = MetaTable::new(Arc::clone(&kv), group);
         let log = Self { kv, meta, group, durability, head: Mutex::new(Head::EMPTY) };
@@ -82,34 +83,41 @@ impl RaftLog {
             *log.lock() = head;
         }
         log.verify()?;
-        // Read again by openraft, which has no error of its own for what cannot be trusted.
+        // Verify these records now, to report corruption clearly. openraft reads them later, but would report only a
+        // generic error.
         log.read_vote()?;
         log.read_committed()?;
         Ok(log)
     }
 
-    /// The group this log belongs to.
+    /// Returns the group that this log belongs to.
     #[must_use]
     pub const fn group(&self) -> GroupId {
         self.group
     }
 
-    /// Last purged entry, and last entry present or purged.
+    /// Returns the positions of the last purged entry and of the last entry. If no entries are stored, both are the
+    /// last purged position.
     #[must_use]
     pub fn extent(&self) -> (Option<LogPosition>, Option<LogPosition>) {
         let head = self.lock();
         (head.purged, head.last.or(head.purged))
     }
 
-    /// Appends entries; readable on return. `done` is called when they count as appended, see [`Durability`].
-    pub(crate) fn append(&self, entries: impl IntoIterator<Item = Entry>, done: Durable) -> Result<(), LogError> {
+    /// Appends entries. They can be read as soon as this returns. `done` is called when they may be acknowledged to the
+    /// leader; see [`Durability`].
+    pub(crate) fn append(
+        &self,
+        entries: impl IntoIterator<Item = Entry>,
+        done: DurableCallback,
+    ) -> Result<(), LogError> {
         let mut held = self.lock();
         let mut head = held.clone();
         let mut batch = WriteBatch::new();
         for entry in entries {
             let at = position(&entry.log_id);
             if head.last.is_none() && head.purged.is_none() {
-                // A log that never held anything begins wherever the leader has it begin.
+                // A new log starts at the index of the first entry that the leader sends.
                 head.first = at.index;
             }
             if at.index != head.next() {
@@ -145,7 +153,7 @@ impl RaftLog {
             return Ok(());
         }
         let mut batch = WriteBatch::new();
-        // From the end backward: even a store that tears batches would leave no hole.
+        // Delete from the end, so that even a partially applied batch leaves no gap.
         for index in (keep_to..end).rev() {
             batch.delete(Table::RaftLog, self.entry_key(index));
         }
@@ -160,7 +168,8 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Removes all entries up to and including `upto`; the log may end before it (after a snapshot).
+    /// Removes all entries up to and including `upto`. After a snapshot is installed, `upto` may be beyond the end of
+    /// the log.
     pub(crate) fn purge(&self, upto: LogPosition) -> Result<(), LogError> {
         let mut held = self.lock();
         loop {
@@ -172,10 +181,10 @@ impl RaftLog {
             let stop = past.min(head.next()).min(head.first.saturating_add(PURGE_PAGE)).max(head.first);
             let mut batch = WriteBatch::new();
             if past <= head.first && head.last.is_some() {
-                // The log began after this position; there is nothing to remove.
+                // The log starts after this position, so there is nothing to remove.
                 head.purged = Some(upto);
             } else if stop == head.next() {
-                // Nothing remains to be chained to; the chain begins again at the snapshot's position.
+                // No entries remain, so restart the hash chain at the snapshot's position.
                 head.before_first = self.chain(&[0; blake3::OUT_LEN], upto.index, &upto.term.to_be_bytes());
                 (head.purged, head.first, head.last) = (Some(upto), past, None);
                 head.last_hash = head.before_first;
@@ -193,8 +202,8 @@ impl RaftLog {
         }
     }
 
-    /// Entries of the part of `range` the log holds, checked against the chain; stops early once `max_bytes` are
-    /// collected, but returns at least one entry if there is one.
+    /// Reads the stored entries in `range` and verifies them against the hash chain. Stops after `max_bytes`, but
+    /// returns at least one entry if any exists.
     pub(crate) fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         let head = self.lock();
         let mut next = range.start.max(head.first);
@@ -221,11 +230,11 @@ impl RaftLog {
         Ok(entries)
     }
 
-    /// The application's entries from an index on, as far as the log holds them; for a group that does not run. Not all of them need
-    /// be committed.
+    /// Returns the stored application entries starting at `index`, including uncommitted ones. Call this only while the
+    /// group is not running.
     ///
     /// # Errors
-    /// [`LogError`] when the log cannot be read.
+    /// Returns [`LogError`] if the log cannot be read.
     pub fn entries_from(&self, index: u64) -> Result<Vec<Bytes>, LogError> {
         let entries = self.read(index..u64::MAX, usize::MAX)?;
         let own = entries.into_iter().filter_map(|entry| match entry.payload {
@@ -235,8 +244,8 @@ impl RaftLog {
         Ok(own.collect())
     }
 
-    /// Stores a vote; `done` is called once it is on disk.
-    pub(crate) fn save_vote(&self, vote: &Vote, done: Durable) -> Result<(), LogError> {
+    /// Stores a vote and calls `done` once it is durable.
+    pub(crate) fn save_vote(&self, vote: &Vote, done: DurableCallback) -> Result<(), LogError> {
         let mut batch = WriteBatch::new();
         self.meta.put(&mut batch, VOTE, "vote", vote)?;
         self.kv.write_durable(&batch, done);
@@ -257,7 +266,8 @@ impl RaftLog {
         Ok(self.meta.read::<Option<LogPosition>>(COMMITTED, "committed position")?.flatten())
     }
 
-    /// Reads everything once: each record follows from the one before, the last is the head's, none lies outside.
+    /// Verifies the whole log: each record chains to its predecessor, the last record matches the head record, and no
+    /// record lies outside the log's bounds.
     fn verify(&self) -> Result<(), LogError> {
         let head = self.lock().clone();
         let prefix = self.group.key();
@@ -285,7 +295,8 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Decodes a record that must be entry `index` following `hash`, and advances the hash.
+    /// Decodes a record and checks its index and chain hash. `hash` must be the previous entry's chain hash, and is
+    /// updated to this entry's.
     fn check(&self, key: &[u8], record: &[u8], index: u64, hash: &mut ChainHash) -> Result<Entry, LogError> {
         if self.index_of(key)? != index {
             return Err(LogError::Hole { group: self.group, index });
@@ -307,7 +318,7 @@ impl RaftLog {
         self.check(&key, &record, index, &mut self.hash_before(head, index)?)
     }
 
-    /// Chain hash of the entry before `index`.
+    /// Returns the chain hash of the entry before `index`.
     fn hash_before(&self, head: &Head, index: u64) -> Result<ChainHash, LogError> {
         if index <= head.first {
             return Ok(head.before_first);
@@ -345,7 +356,7 @@ impl RaftLog {
         if rest.is_empty() {
             Ok(entry)
         } else {
-            Err(self.unreadable("entry", format!("{} bytes too many", rest.len())))
+            Err(self.unreadable("entry", format!("{} trailing bytes", rest.len())))
         }
     }
 
@@ -359,5 +370,4 @@ impl RaftLog {
 }
 
 #[cfg(test)]
-#[path = "raft_log_tests.rs"]
 mod tests;

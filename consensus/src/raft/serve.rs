@@ -1,4 +1,4 @@
-//! The answering side of a group.
+//! Server side of Raft RPCs: validates and dispatches incoming requests.
 
 use bytes::Bytes;
 use openraft::Raft;
@@ -13,19 +13,19 @@ use crate::raft::type_config::{RaftConfig, Snapshot, position};
 use crate::raft::{Leadership, StateMachine};
 use crate::transport::RaftLane;
 
-/// What answers: a group's parts.
-pub(crate) struct Answering<'a, RT: AsyncRuntime> {
+/// The parts of a group that are needed to serve a request.
+pub(crate) struct ServeContext<'a, RT: AsyncRuntime> {
     pub(crate) raft: &'a Raft<RaftConfig<RT>, StateMachine<RT>>,
     pub(crate) machine: &'a StateMachine<RT>,
     pub(crate) gate: &'a Gate,
-    /// Whose disks are welcome, and who votes.
+    /// Validates the sender's data directory id.
     pub(crate) check: &'a PeerCheck,
     pub(crate) voters: &'a VoterCheck,
 }
 
-/// Answers one frame of `from`. Never fails: what cannot be answered is refused with a sentence.
+/// Serves one request frame from `from`. Never fails: errors are returned as a refusal with a message.
 pub(crate) async fn serve<RT: AsyncRuntime>(
-    answering: &Answering<'_, RT>,
+    answering: &ServeContext<'_, RT>,
     me: Sender,
     from: MemberId,
     lane: RaftLane,
@@ -33,7 +33,7 @@ pub(crate) async fn serve<RT: AsyncRuntime>(
 ) -> Bytes {
     let here = Leadership::of(&answering.raft.server_metrics().borrow_watched());
     let admitted = admit(answering, here.term, from, lane, frame)
-        .and_then(|request| answering.gate.has_room_for(&request, me.member, here.is_leader).map(|()| request));
+        .and_then(|request| answering.gate.check_writable(&request, me.member, here.is_leader).map(|()| request));
     let response = match admitted {
         Ok(request) => answer(answering, request).await,
         Err(sentence) => Response::Refused(sentence),
@@ -41,26 +41,27 @@ pub(crate) async fn serve<RT: AsyncRuntime>(
     reply(me, &response)
 }
 
-/// A refusal as bytes, for callers that have no group to ask.
+/// Encodes an error response. Used when a request is for a group that is not running.
 pub(crate) fn refuse<RT: AsyncRuntime>(me: Sender, sentence: String) -> Bytes {
     reply::<RT>(me, &Response::Refused(sentence))
 }
 
 fn reply<RT: AsyncRuntime>(me: Sender, response: &Response<RT>) -> Bytes {
-    // Empty bytes are no frame: the caller treats them as unusable.
+    // If encoding fails, send an empty response. The requester rejects it as invalid.
     encode(me, response).unwrap_or_default()
 }
 
 fn admit<RT: AsyncRuntime>(
-    answering: &Answering<'_, RT>,
+    answering: &ServeContext<'_, RT>,
     own_term: u64,
     from: MemberId,
     lane: RaftLane,
     frame: &[u8],
 ) -> Result<Request<RT>, String> {
-    // Before anything is read: whoever is on the ledger can send here. A learner has nothing to say, it only answers.
+    // Check the sender before decoding the frame, because any registered node can send requests. Learners need no
+    // exception, because they never send requests.
     if !(answering.voters)(from) {
-        return Err(format!("node {from} has no vote in this group"));
+        return Err(format!("node {from} is not a voter in this group"));
     }
     let limit = lane.max_request_bytes();
     if frame.len() > limit {
@@ -68,7 +69,7 @@ fn admit<RT: AsyncRuntime>(
     }
     let (sender, request) = decode::<Request<RT>>(frame)?;
     if sender.member != from {
-        return Err(format!("node {from} speaks as node {}", sender.member));
+        return Err(format!("node {from} claims to be node {}", sender.member));
     }
     (answering.check)(sender.member, &sender.store_id)?;
     check_request(&request, from, own_term)?;
@@ -77,11 +78,11 @@ fn admit<RT: AsyncRuntime>(
         Request::Append(append) => lane == RaftLane::Append || (lane == RaftLane::Vote && append.entries.is_empty()),
         Request::Snapshot { .. } => lane == RaftLane::Snapshot,
     };
-    if fits { Ok(request) } else { Err(format!("request on the wrong lane, {lane:?}")) }
+    if fits { Ok(request) } else { Err(format!("this type of request is not allowed on the {lane:?} lane")) }
 }
 
-async fn answer<RT: AsyncRuntime>(answering: &Answering<'_, RT>, request: Request<RT>) -> Response<RT> {
-    let Answering { raft, machine, gate, .. } = answering;
+async fn answer<RT: AsyncRuntime>(answering: &ServeContext<'_, RT>, request: Request<RT>) -> Response<RT> {
+    let ServeContext { raft, machine, gate, .. } = answering;
     let answered = match request {
         Request::Vote(vote) => raft.vote(vote).await.map(Response::Vote).map_err(|e| e.to_string()),
         Request::PreVote(vote) => raft.pre_vote(vote).await.map(Response::PreVote).map_err(|e| e.to_string()),
@@ -95,7 +96,7 @@ async fn answer<RT: AsyncRuntime>(answering: &Answering<'_, RT>, request: Reques
         Request::Snapshot { vote, meta, bytes } => {
             let admitted = gate.follows(&vote).and_then(|()| match meta.last_log_id.as_ref().map(position) {
                 Some(at) => machine.admits(at, &bytes.0).map_err(|e| e.to_string()),
-                None => Err("snapshot without a position".to_owned()),
+                None => Err("the snapshot has no log position".to_owned()),
             });
             match admitted {
                 Ok(()) => {

@@ -1,9 +1,9 @@
-//! The application as openraft wants to see it.
+//! Adapter from an application to openraft's state machine traits.
 //!
-//! Snapshots may lag behind what is applied: an application's snapshot is its durable state, for the ledger the last
-//! final block. openraft allows this (`snapshot <= applied`, `RaftState::io_state`): it purges only up to
-//! `snapshot.last_log_id` (`LogHandler::calc_purge_upto`), and a member that installs the snapshot asks for the entries
-//! after it. Whatever a restart has to apply again is therefore still in the log.
+//! A snapshot contains the application's durable state (for the ledger, the last final block), so it may lag behind the
+//! applied position. openraft allows this (`snapshot <= applied`, see `RaftState::io_state`). It purges only up to
+//! `snapshot.last_log_id` (`LogHandler::calc_purge_upto`), and a member that installs the snapshot receives the later
+//! entries. All entries needed for replay after a restart are therefore still in the log.
 
 use std::io;
 use std::marker::PhantomData;
@@ -17,7 +17,7 @@ use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
 
-use crate::app::{Application, LogPosition, RestoreRefused, Room};
+use crate::app::{Application, CapacityCheck, LogPosition, RestoreRefused};
 use crate::group::GroupId;
 use crate::raft::meta::MetaTable;
 use crate::raft::type_config::{LogId, RaftConfig, Snapshot, SnapshotMeta, StoredMembership, log_id, position};
@@ -25,9 +25,9 @@ use crate::raft::{LogError, Opaque};
 use crate::storage::{KvStore, Table, WriteBatch};
 use crate::transport::MAX_SNAPSHOT_BYTES;
 
-/// How often an application without room is asked again.
-const ROOM_POLL: Duration = Duration::from_millis(5);
-/// Bytes of a stored piece of a snapshot.
+/// Interval at which the application's capacity check is polled during backpressure.
+const CAPACITY_POLL: Duration = Duration::from_millis(5);
+/// A snapshot is split into database values of this size, in bytes.
 const PIECE_BYTES: usize = 1 << 20;
 
 const MEMBERSHIPS: &[u8] = b"m";
@@ -36,10 +36,10 @@ const PIECE: u8 = b'p';
 const MEMBERSHIPS_NAME: &str = "membership";
 const SNAPSHOT_NAME: &str = "snapshot head";
 
-/// Drives an [`Application`]; clones share it. Also builds its snapshots.
+/// Drives an [`Application`] and builds its snapshots. Clones share the application.
 pub struct StateMachine<RT> {
     core: Arc<Mutex<Core>>,
-    room: Option<Room>,
+    capacity_check: Option<CapacityCheck>,
     runtime: PhantomData<fn() -> RT>,
 }
 
@@ -48,13 +48,13 @@ struct Core {
     kv: Arc<dyn KvStore>,
     meta: MetaTable,
     app: Box<dyn Application>,
-    /// Last entry given to the application in this run, or its durable position before the first.
+    /// Position of the last applied entry. At startup, this is the application's durable position.
     applied: Option<LogPosition>,
-    /// Applied memberships, oldest first: all after the last snapshot, and the one in force there.
+    /// Applied membership configurations, oldest first. The list starts with the one in effect at the last snapshot.
     memberships: Vec<StoredMembership>,
 }
 
-/// Stored description of the current snapshot.
+/// Stored metadata of the current snapshot.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct SnapshotHead {
     meta: SnapshotMeta,
@@ -64,30 +64,30 @@ struct SnapshotHead {
 
 impl<RT> Clone for StateMachine<RT> {
     fn clone(&self) -> Self {
-        Self { core: Arc::clone(&self.core), room: self.room.clone(), runtime: PhantomData }
+        Self { core: Arc::clone(&self.core), capacity_check: self.capacity_check.clone(), runtime: PhantomData }
     }
 }
 
 impl<RT> StateMachine<RT> {
-    /// Takes over an application, with the memberships stored for its group.
+    /// Wraps an application and loads the stored memberships of its group.
     ///
     /// # Errors
-    /// [`LogError`] when the store cannot be read.
+    /// Returns [`LogError`] if the store cannot be read.
     pub fn open(kv: Arc<dyn KvStore>, group: GroupId, app: Box<dyn Application>) -> Result<Self, LogError> {
         let meta = MetaTable::new(Arc::clone(&kv), group);
         let memberships = meta.read(MEMBERSHIPS, MEMBERSHIPS_NAME)?.unwrap_or_default();
-        let room = app.room();
+        let capacity_check = app.capacity_check();
         let core = Core { group, kv, meta, applied: app.durable_position(), app, memberships };
         core.current()?;
-        Ok(Self { core: Arc::new(Mutex::new(core)), room, runtime: PhantomData })
+        Ok(Self { core: Arc::new(Mutex::new(core)), capacity_check, runtime: PhantomData })
     }
 
-    /// Whether the application may have to wait for room.
+    /// Returns whether the application has a backpressure check.
     pub(crate) const fn may_wait(&self) -> bool {
-        self.room.is_some()
+        self.capacity_check.is_some()
     }
 
-    /// Asks the application whether it would take a snapshot.
+    /// Checks whether the application would accept a snapshot.
     pub(crate) fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
         self.lock().app.admits(position, bytes)
     }
@@ -123,7 +123,7 @@ impl Core {
         Ok(response)
     }
 
-    /// The membership in force at a position.
+    /// Returns the membership in effect at a position.
     fn membership_at(&self, at: Option<LogPosition>) -> StoredMembership {
         let in_force = |known: &&StoredMembership| known.log_id().as_ref().map(position) <= at;
         self.memberships.iter().rev().find(in_force).cloned().unwrap_or_default()
@@ -147,11 +147,12 @@ impl Core {
 
     fn install(&mut self, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<()> {
         let Some(at) = meta.last_log_id.as_ref().map(position) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "snapshot without a position"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot has no log position"));
         };
         self.app.admits(at, &bytes).map_err(io::Error::other)?;
-        // The snapshot first: if the process ends in between, the start finds it newer than the state and installs it
-        // again. The other way round the membership at the new position would be lost.
+        // Store the snapshot before the application restores it. If the process crashes between the two steps, startup
+        // finds the newer snapshot and installs it again. In the opposite order, such a crash would lose the snapshot's
+        // membership.
         self.memberships = vec![meta.last_membership.clone()];
         self.store(&Snapshot { meta: meta.clone(), snapshot: bytes.clone() }, at)?;
         self.app.restore(at, &bytes).map_err(io::Error::other)?;
@@ -159,7 +160,7 @@ impl Core {
         Ok(())
     }
 
-    /// Replaces the stored snapshot, and forgets memberships it makes unnecessary.
+    /// Replaces the stored snapshot and drops the memberships that it supersedes.
     fn store(&mut self, snapshot: &Snapshot, at: LogPosition) -> io::Result<()> {
         let (group, bytes, limit) = (self.group, snapshot.snapshot.len(), MAX_SNAPSHOT_BYTES);
         if bytes > limit {
@@ -197,7 +198,7 @@ impl Core {
             }
         }
         if blake3::hash(&bytes) != head.hash {
-            return Err(self.meta.damaged("snapshot", "its bytes do not match their hash".to_owned()));
+            return Err(self.meta.damaged("snapshot", "its contents do not match the stored hash".to_owned()));
         }
         Ok(Some(Snapshot { meta: head.meta, snapshot: bytes.into() }))
     }
@@ -226,8 +227,8 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
         Strm: Stream<Item = Result<EntryResponder<RaftConfig<RT>>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            while self.room.as_ref().is_some_and(|has_room| !has_room()) {
-                RaftConfig::<RT>::sleep(ROOM_POLL).await;
+            while self.capacity_check.as_ref().is_some_and(|has_room| !has_room()) {
+                RaftConfig::<RT>::sleep(CAPACITY_POLL).await;
             }
             let response = self.lock().apply(position(&entry.log_id), entry.payload)?;
             if let Some(responder) = responder {

@@ -1,4 +1,4 @@
-//! The types openraft is instantiated with.
+//! The openraft type configuration.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -13,9 +13,9 @@ use crate::app::LogPosition;
 use crate::group::MemberId;
 use crate::raft::Opaque;
 
-/// openraft's type configuration on the runtime `RT`: real (tokio) or simulated.
+/// The openraft type configuration for runtime `RT`, which is tokio or a simulated runtime.
 ///
-/// The leader id is the standard one: a term has at most one leader, and an entry is named by (term, index).
+/// It uses the standard Raft leader id: a term has at most one leader, and (term, index) identifies an entry.
 pub struct RaftConfig<RT>(PhantomData<fn() -> RT>);
 
 type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, MemberId>;
@@ -50,17 +50,17 @@ impl<RT: AsyncRuntime> RaftTypeConfig for RaftConfig<RT> {
     type ErrorSource = BoxedErrorSource;
 }
 
-/// The position an openraft log id stands for.
+/// Converts an openraft log id to a position.
 pub(crate) fn position(id: &LogId) -> LogPosition {
     LogPosition { term: id.leader_id.term, index: id.index }
 }
 
-/// The openraft log id of a position.
+/// Converts a position to an openraft log id.
 pub(crate) fn log_id(position: LogPosition) -> LogId {
     LogId::new(CommittedLeaderId { term: position.term }, position.index)
 }
 
-// Derives would ask the same of RT, which only lends its name.
+// Implemented by hand because deriving would add unnecessary bounds on `RT`.
 impl<RT> fmt::Debug for RaftConfig<RT> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("RaftConfig")

@@ -1,10 +1,10 @@
-//! Atomic groups of writes.
+//! Atomic write batches.
 
 use serde::{Deserialize, Serialize};
 
 use crate::storage::Table;
 
-/// One write inside a batch.
+/// One operation in a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Write {
     Put {
@@ -13,7 +13,7 @@ pub enum Write {
         key: Vec<u8>,
         value: Vec<u8>,
     },
-    /// Remove a key; nothing happens if it is absent.
+    /// Removes a key if it exists.
     Delete {
         /// Table of the key.
         table: Table,
@@ -21,7 +21,7 @@ pub enum Write {
     },
 }
 
-/// Writes that take effect together or not at all, in the order given, over any number of tables.
+/// An ordered list of writes that is applied atomically. It may span several tables.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteBatch {
     writes: Vec<Write>,
@@ -45,13 +45,13 @@ impl WriteBatch {
         self
     }
 
-    /// Appends the writes of `other` after its own.
+    /// Appends the writes of `other` to this batch.
     pub fn append(&mut self, mut other: Self) -> &mut Self {
         self.writes.append(&mut other.writes);
         self
     }
 
-    /// The writes, in order.
+    /// Returns the writes in order.
     #[must_use]
     pub fn writes(&self) -> &[Write] {
         &self.writes
@@ -62,7 +62,7 @@ impl WriteBatch {
         self.writes.len()
     }
 
-    /// Whether there is nothing to write.
+    /// Returns whether the batch is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.writes.is_empty()

@@ -1,21 +1,21 @@
-//! Why the store refused or failed.
+//! Storage errors.
 
-/// A failure of the key-value store. Cheap to clone, since one failed flush answers many writers.
+/// An error from the key-value store. It is cheap to clone, because one failed flush is reported to many writers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// Another process holds the database's lock.
     #[error("database {path} is in use by another process")]
     Locked { path: String },
-    /// The stored bytes contradict their checksums or each other.
+    /// The stored data fails its checksums or is inconsistent.
     #[error("database is corrupt: {reason}")]
     Corrupt {
-        /// What the store found, in its own words.
+        /// The underlying error message.
         reason: String,
     },
-    /// The operating system refused a read or a write.
+    /// An I/O operation failed.
     #[error("database cannot {action}: {reason}")]
     Io { action: &'static str, reason: String },
-    /// The handle outlived its store (closed, crashed in a test, or stopped after a failed flush).
+    /// The store has been closed. This also happens after a failed flush or a simulated crash.
     #[error("database is closed")]
     Closed,
 }

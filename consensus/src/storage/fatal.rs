@@ -1,17 +1,18 @@
-//! What happens when the disk lets us down.
+//! Handling of fatal storage errors.
 
 use std::io::Write as _;
 use std::sync::Arc;
 
-/// Called with a sentence when an fsync failed; it is expected to end the process.
+/// Called with an error message when an fsync fails. It is expected to terminate the process.
 pub type FatalHandler = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// The handler for real processes: after a failed fsync nobody knows what is on disk, so nothing may go on.
+/// Returns the production handler, which aborts the process. After a failed fsync the on-disk state is unknown, so it
+/// is unsafe to continue.
 #[must_use]
 pub fn abort_on_fatal() -> FatalHandler {
     Arc::new(|sentence| {
-        tracing::error!(sentence, "storage failed for good");
-        // The log may be buffered or filtered; the last words must not be. Nothing is left to do where they can't be written.
+        tracing::error!(sentence, "fatal storage error");
+        // Also write to stderr, because the log may be buffered or filtered. A failure to write is ignored.
         let _ = writeln!(std::io::stderr(), "mesh30k: {sentence}");
         std::process::abort();
     })

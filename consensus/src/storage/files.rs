@@ -1,14 +1,17 @@
-//! Files a database cannot have lost by itself. RocksDB does not miss the log it wrote to last: without this look, a folder that lost it would
-//! come back older, and nobody would know; which log that was, a note beside it says. Where `CURRENT` is missing, it writes a new one, of an
-//! empty database, before it stumbles over what else is there.
+//! Detection of missing database files before RocksDB opens the directory.
+//!
+//! RocksDB does not notice when its newest write-ahead log is missing, and would silently open an older state. A marker
+//! file therefore records which log is the newest. The `CURRENT` file is checked too. If that file is missing, RocksDB
+//! recreates it for an empty database before it notices the existing data.
 
 use std::path::Path;
 
 use crate::storage::{StoreError, log_mark};
 
-/// Refuses a folder in which a database was open before and which has no `CURRENT` any more, no log, or not the one written to last.
+/// Fails if an existing database is missing required files: `CURRENT`, all write-ahead logs or the newest write-ahead
+/// log.
 pub(super) fn refuse_incomplete(folder: &Path) -> Result<(), StoreError> {
-    // A folder that is not there yet is made; one that cannot be listed is refused by the database itself.
+    // Leave this case to RocksDB. It creates the directory if it is missing, and returns an error if it is unreadable.
     let Ok(entries) = std::fs::read_dir(folder) else { return Ok(()) };
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let what = match missing(&names.collect::<Vec<_>>()) {
@@ -19,15 +22,17 @@ pub(super) fn refuse_incomplete(folder: &Path) -> Result<(), StoreError> {
         None => Ok(()),
         Some(what) => Err(StoreError::Corrupt {
             reason: format!(
-                "{what} is missing in {}; put it back if it was moved, else this database is lost and must not be opened",
+                "{what} is missing in {}; if you moved it, move it back. Otherwise the database is lost and \
+                 must not be opened",
                 folder.display()
             ),
         }),
     }
 }
 
-/// What a database lacks that it had when it was last open: it writes its options after everything else that belongs to opening, its
-/// first log included, and from then on is never without a log.
+/// Returns the name of a missing required file, if any. The check applies only if the database has been opened before.
+/// An options file indicates this, because RocksDB writes it as the last step of opening. From then on, a write-ahead
+/// log must always exist.
 fn missing(names: &[String]) -> Option<&'static str> {
     let has = |is: fn(&str) -> bool| names.iter().any(|name| is(name));
     if !has(|name| name.starts_with("OPTIONS-")) {
@@ -44,14 +49,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_that_was_never_open_is_new_and_one_that_was_needs_both() {
+    fn only_previously_opened_database_requires_current_and_wal() {
         let of = |names: &[&str]| missing(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
         assert_eq!(of(&[]), None);
         assert_eq!(of(&["LOCK", "LOG", "MANIFEST-000001"]), None, "the power went while it was made");
         assert_eq!(of(&["CURRENT", "MANIFEST-000001"]), None, "likewise");
         assert_eq!(of(&["CURRENT", "MANIFEST-000005", "OPTIONS-000007", "000004.log"]), None);
         assert_eq!(of(&["MANIFEST-000005", "OPTIONS-000007", "000004.log"]), Some("the file CURRENT"));
-        // `LOG` is its diary.
+        // `LOG` is RocksDB's info log, not a write-ahead log.
         assert_eq!(of(&["CURRENT", "LOG", "OPTIONS-000007", "000009.sst"]), Some("the write-ahead log (*.log)"));
     }
 }

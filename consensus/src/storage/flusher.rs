@@ -1,17 +1,17 @@
-//! One thread that turns many waiting writes into one fsync.
+//! Group commit: a background thread makes many pending writes durable with one fsync.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
-use crate::storage::{Durable, FatalHandler, StoreError};
+use crate::storage::{DurableCallback, FatalHandler, StoreError};
 
-/// Writers that may wait for one fsync; the next one blocks until the thread has taken some.
+/// Maximum number of writes waiting for an fsync. Further writers block until the queue drains.
 const QUEUE_LEN: usize = 4096;
 
-/// Group commit: callbacks queue up, one sync completes all that are waiting.
+/// Queues durability callbacks and completes all pending ones with a single sync.
 pub(crate) struct Flusher {
-    queue: Option<SyncSender<Durable>>,
+    queue: Option<SyncSender<DurableCallback>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -25,19 +25,17 @@ impl Flusher {
         let thread = std::thread::Builder::new()
             .name("wal-flusher".into())
             .spawn(move || {
-                // Writers would wait for ever, or take what was never synced for written.
+                // A panic must be fatal. Otherwise writers would wait forever or treat unsynced data as durable.
                 if catch_unwind(AssertUnwindSafe(|| run(&jobs, sync, &fatal))).is_err() {
-                    fatal(
-                        "the thread that syncs the write-ahead log panicked; ending, since what is on disk is unknown",
-                    );
+                    fatal("the write-ahead log sync thread panicked; aborting because the on-disk state is unknown");
                 }
             })
             .map_err(|e| StoreError::Io { action: "start its flusher thread", reason: e.to_string() })?;
         Ok(Self { queue: Some(queue), thread: Some(thread) })
     }
 
-    /// Queues a callback; the write it stands for must already have been handed to the store.
-    pub(crate) fn submit(&self, done: Durable) {
+    /// Queues a callback. The corresponding write must already have been submitted to the store.
+    pub(crate) fn submit(&self, done: DurableCallback) {
         let Some(queue) = &self.queue else {
             done(Err(StoreError::Closed));
             return;
@@ -52,7 +50,8 @@ impl Drop for Flusher {
     fn drop(&mut self) {
         self.queue.take();
         if let Some(thread) = self.thread.take() {
-            // A callback may own the last handle of the store: then this is the flusher's own thread.
+            // If a callback drops the last store handle, this code runs on the flusher thread. The thread must not join
+            // itself.
             if thread.thread().id() != std::thread::current().id() {
                 thread.join().ok();
             }
@@ -60,7 +59,7 @@ impl Drop for Flusher {
     }
 }
 
-fn run(jobs: &Receiver<Durable>, mut sync: impl FnMut() -> Result<(), StoreError>, fatal: &FatalHandler) {
+fn run(jobs: &Receiver<DurableCallback>, mut sync: impl FnMut() -> Result<(), StoreError>, fatal: &FatalHandler) {
     let mut waiting = Vec::new();
     while let Ok(first) = jobs.recv() {
         waiting.push(first);
@@ -71,13 +70,16 @@ fn run(jobs: &Receiver<Durable>, mut sync: impl FnMut() -> Result<(), StoreError
         }
         let outcome = sync();
         if let Err(error) = &outcome {
-            fatal(&format!("fsync of the write-ahead log failed ({error}); ending, since what is on disk is unknown"));
+            fatal(&format!(
+                "fsync of the write-ahead log failed ({error}); aborting because the on-disk state is unknown"
+            ));
         }
         let failed = outcome.is_err();
         for done in waiting.drain(..) {
             done(outcome.clone());
         }
-        // Only a test's handler returns: an fsync is never retried, the queue closes.
+        // In production the fatal handler aborts, so only tests get here. A failed fsync is never retried, so close the
+        // queue.
         if failed {
             return;
         }
@@ -93,7 +95,7 @@ mod tests {
     use crate::storage::abort_on_fatal;
 
     #[test]
-    fn one_sync_completes_everything_that_waits() {
+    fn one_sync_completes_all_pending_writes() {
         let syncs = Arc::new(AtomicUsize::new(0));
         let (gate, wait) = sync_channel::<()>(2);
         let counted = Arc::clone(&syncs);
@@ -111,7 +113,7 @@ mod tests {
             let tx = tx.clone();
             flusher.submit(Box::new(move |r| tx.send((i, r)).unwrap()));
         }
-        // At most two syncs are needed: one for those taken before the rest arrived, one for the rest.
+        // At most two syncs are needed: one for the first batch taken from the queue, and one for the rest.
         gate.send(()).unwrap();
         gate.send(()).unwrap();
         let done: Vec<_> = (0..100).map(|_| rx.recv().unwrap()).collect();
@@ -120,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_is_fatal_once_and_never_retried() {
+    fn failed_sync_is_fatal_and_not_retried() {
         let syncs = Arc::new(AtomicUsize::new(0));
         let told = Arc::new(AtomicUsize::new(0));
         let (counted, heard) = (Arc::clone(&syncs), Arc::clone(&told));
@@ -138,14 +140,14 @@ mod tests {
         for _ in 0..3 {
             let (tx, rx) = sync_channel(1);
             flusher.submit(Box::new(move |r| tx.send(r).unwrap()));
-            // A queued callback is either answered with the failure or dropped with the queue; never Ok.
+            // A queued callback either receives the error or is dropped with the queue. It never receives `Ok`.
             assert!(!matches!(rx.recv(), Ok(Ok(()))));
         }
         assert_eq!((syncs.load(Ordering::SeqCst), told.load(Ordering::SeqCst)), (1, 1));
     }
 
     #[test]
-    fn a_panic_of_the_thread_is_fatal() {
+    fn flusher_panic_is_fatal() {
         let (tell, told) = sync_channel(1);
         let fatal = Arc::new(move |sentence: &str| tell.send(sentence.to_owned()).unwrap());
         let flusher = Flusher::spawn(|| panic!("a defect"), fatal).unwrap();

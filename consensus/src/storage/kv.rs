@@ -1,19 +1,20 @@
-//! The store as the rest of the process sees it.
+//! The key-value store interface.
 
 use serde::{Deserialize, Serialize};
 
 use crate::storage::{StoreError, WriteBatch};
 
-/// A key and its value.
+/// A key-value pair.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
-/// Called once, from any thread, when a write is on disk or has failed. Never called after a crash or a close.
-pub type Durable = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+/// A callback that is called once, from any thread, when a write is durable or has failed. It is never called after a
+/// crash or after the store is closed.
+pub type DurableCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
-/// Reads entries from a key on, as [`KvStore::scan`] does to the end of the table.
+/// Scans a table snapshot from a key onwards, like [`KvStore::scan`] without an upper bound.
 pub type FrozenScan<'a> = &'a dyn Fn(&[u8], ScanLimit) -> Result<Vec<KeyValue>, StoreError>;
 
-/// The keyspaces of the one database. They share one write-ahead log, so that a batch over several is atomic.
+/// The keyspaces of the database. They share one write-ahead log, so a batch that spans several tables is atomic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Table {
     /// Entries of all Raft groups.
@@ -22,11 +23,11 @@ pub enum Table {
     RaftMeta,
     /// Final ledger state.
     State,
-    /// Blocks, certificates, receipts.
+    /// Blocks, certificates and receipts.
     Blocks,
-    /// Registries of sectors.
+    /// Sector registries.
     Registry,
-    /// Whatever is small and local.
+    /// Small node-local records.
     Misc,
 }
 
@@ -34,7 +35,7 @@ impl Table {
     /// All tables.
     pub const ALL: [Self; 6] = [Self::RaftLog, Self::RaftMeta, Self::State, Self::Blocks, Self::Registry, Self::Misc];
 
-    /// Stable name on disk.
+    /// Returns the table's stable on-disk name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -48,79 +49,82 @@ impl Table {
     }
 }
 
-/// Where a scan stops: after this many entries, or once this many bytes are collected (at least one entry is returned).
+/// Limits on the size of a scan result. The scan stops at whichever limit it reaches first, but returns at least one
+/// entry if the range is not empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScanLimit {
-    /// Most entries.
+    /// Maximum number of entries.
     pub entries: usize,
-    /// Bytes of keys and values after which no further entry is taken.
+    /// The scan stops once the keys and values total this many bytes.
     pub bytes: usize,
 }
 
 impl ScanLimit {
-    /// Bytes collected by default: enough for a page, little beside the memory of a process.
+    /// The default byte limit. It is large enough for a page of results without using much memory.
     pub const DEFAULT_BYTES: usize = 4 << 20;
 
-    /// At most this many entries, and the default bytes.
+    /// Returns a limit of `entries` entries and the default number of bytes.
     #[must_use]
     pub const fn entries(entries: usize) -> Self {
         Self { entries, bytes: Self::DEFAULT_BYTES }
     }
 }
 
-/// An ordered key-value store with atomic batches and group-committed durability.
+/// An ordered key-value store with atomic batches and group commit.
 ///
-/// Writes take effect, and are readable, in the order of the calls; they become durable in that order too, so that
-/// what survives a crash is always a prefix of what was written.
+/// Writes become visible and durable in call order, so a crash always leaves a prefix of the writes.
 pub trait KvStore: Send + Sync + 'static {
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
-    /// [`StoreError`] when the store cannot be read.
+    /// Returns [`StoreError`] if the store cannot be read.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// The values of many keys, in their order: all at once where the store reads faster so.
+    /// Returns the values of several keys, in the order of the keys. Implementations may batch the reads.
     ///
     /// # Errors
-    /// [`StoreError`] when the store cannot be read.
+    /// Returns [`StoreError`] if the store cannot be read.
     fn get_many(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         keys.iter().map(|key| self.get(table, key)).collect()
     }
 
-    /// Entries with `from <= key < to` in ascending order; `None` means the end of the table.
+    /// Returns the entries with `from <= key < to` in ascending order. If `to` is `None`, scans to the end of the
+    /// table.
     ///
     /// # Errors
-    /// [`StoreError`] when the store cannot be read.
+    /// Returns [`StoreError`] if the store cannot be read.
     fn scan(&self, table: Table, from: &[u8], to: Option<&[u8]>, limit: ScanLimit)
     -> Result<Vec<KeyValue>, StoreError>;
 
-    /// Shows a table as it is now for as long as `look` runs; writes go on beside it, and cost room while it does.
+    /// Calls `look` with a point-in-time snapshot of a table. The snapshot does not block concurrent writes, but they
+    /// use extra space until it is released.
     fn frozen(&self, table: Table, look: &mut dyn FnMut(FrozenScan<'_>));
 
-    /// The entry with the greatest key in `from <= key < to`.
+    /// Returns the entry with the greatest key in `from <= key < to`.
     ///
     /// # Errors
-    /// [`StoreError`] when the store cannot be read.
+    /// Returns [`StoreError`] if the store cannot be read.
     fn last(&self, table: Table, from: &[u8], to: Option<&[u8]>) -> Result<Option<KeyValue>, StoreError>;
 
-    /// Writes atomically without waiting for the disk: a power cut may lose it, the end of the process does not.
+    /// Writes a batch atomically without syncing. The write survives a process crash, but not necessarily a power loss.
     ///
     /// # Errors
-    /// [`StoreError`] when nothing was written.
+    /// Returns [`StoreError`] if the batch was not written.
     fn write(&self, batch: &WriteBatch) -> Result<(), StoreError>;
 
-    /// Writes atomically; readable on return, `done` is called once it is on disk.
-    fn write_durable(&self, batch: &WriteBatch, done: Durable);
+    /// Writes a batch atomically and calls `done` once it is durable. The data can be read as soon as this returns.
+    fn write_durable(&self, batch: &WriteBatch, done: DurableCallback);
 
-    /// Calls `done` once everything written before this call is on disk.
-    fn flush(&self, done: Durable) {
+    /// Calls `done` once all earlier writes are durable.
+    fn flush(&self, done: DurableCallback) {
         self.write_durable(&WriteBatch::new(), done);
     }
 
-    /// Entries whose key begins with `prefix` and is not below `from` (pass the prefix itself to begin at its start).
+    /// Returns the entries whose key starts with `prefix` and is at least `from`. Pass the prefix as `from` to scan
+    /// from the start.
     ///
     /// # Errors
-    /// [`StoreError`] when the store cannot be read.
+    /// Returns [`StoreError`] if the store cannot be read.
     fn scan_prefix(
         &self,
         table: Table,
@@ -133,7 +137,8 @@ pub trait KvStore: Send + Sync + 'static {
     }
 }
 
-/// The least key greater than every key with this prefix; `None` when there is none (all bytes 255).
+/// Returns the smallest key that is greater than every key with this prefix, or `None` if all bytes of the prefix are
+/// 255.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
@@ -151,7 +156,7 @@ mod tests {
     use super::prefix_end;
 
     #[test]
-    fn prefix_end_is_the_tightest_bound() {
+    fn prefix_end_is_tightest_bound() {
         assert_eq!(prefix_end(&[1, 2]), Some(vec![1, 3]));
         assert_eq!(prefix_end(&[1, 255]), Some(vec![2]));
         assert_eq!(prefix_end(&[255, 255]), None);

@@ -1,6 +1,7 @@
-//! A note of which write-ahead log was written to last, beside the database: its manifest knows the closed logs, not that one.
+//! A marker file that identifies the newest write-ahead log (WAL). RocksDB's manifest tracks only closed WALs.
 //!
-//! Written when a log gets its first durable write, before anybody hears of that write, and not again until the logs roll.
+//! The marker is written on a WAL's first durable write, before that write is acknowledged. It is not rewritten until
+//! the WAL rolls over.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -12,15 +13,15 @@ use mesh30k_ledger::types::Hash;
 
 use crate::storage::StoreError;
 
-/// The note's file; RocksDB leaves names alone that are none of its own.
+/// Name of the marker file. RocksDB ignores files that it does not recognise.
 const FILE: &str = "NEWEST-LOG";
-/// As it is called until it is whole.
+/// Temporary name of the marker while it is being written.
 const DRAFT: &str = "NEWEST-LOG.new";
 const NOTE_BYTES: usize = 44;
-/// So much of a log's beginning is remembered, at most, bytes.
+/// Maximum length of the WAL prefix that is hashed, in bytes.
 const BEGINNING_BYTES: u32 = 4_096;
 
-/// A log, and how it begins: so one that is empty, or another one, is not taken for it.
+/// Identifies a WAL by its number and a hash of its first bytes, so that an emptied or replaced file is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct LogMark {
     number: u64,
@@ -29,7 +30,7 @@ pub(super) struct LogMark {
 }
 
 impl LogMark {
-    /// The log with this number as it begins now; nothing while it is empty.
+    /// Returns the marker for the given WAL file number, or `None` if that WAL is empty.
     fn of(folder: &Path, number: u64) -> io::Result<Option<Self>> {
         let beginning = beginning(folder, number, BEGINNING_BYTES)?;
         let bytes = u32::try_from(beginning.len()).unwrap_or(BEGINNING_BYTES);
@@ -37,10 +38,11 @@ impl LogMark {
     }
 }
 
-/// Knows which log is the newest, and looks into the folder only when it may be another one.
+/// Tracks the newest WAL. It lists the directory only when the WAL may have rolled over.
 pub(super) struct LogWatch {
     folder: PathBuf,
-    /// The version of the database at which `marked` was the newest.
+    /// The memtable version at the time of the last check. While the version is unchanged, `marked` is still the newest
+    /// WAL.
     version: Option<u64>,
     marked: Option<u64>,
 }
@@ -50,16 +52,17 @@ impl LogWatch {
         Self { folder: folder.to_owned(), version: None, marked: None }
     }
 
-    /// What is to be noted once everything written so far is durable; to be asked before it is made so. `version` changes whenever the
-    /// logs roll.
+    /// Returns a new marker if the newest WAL has changed. Call this before syncing the WAL, and persist the marker
+    /// after the sync. `version` must change whenever the WAL rolls over.
     pub(super) fn look(&mut self, version: u64) -> io::Result<Option<LogMark>> {
         if self.version == Some(version) {
             return Ok(None);
         }
-        // A folder is not listed in one moment: logs that roll meanwhile may all be missing. The next sync looks again.
+        // Listing a directory is not atomic, so the listing may contain no WAL during a rollover. The next sync checks
+        // again.
         let Some(newest) = numbers(&self.folder)?.into_iter().max() else { return Ok(None) };
-        // One that is empty holds nothing that could be lost; the one before it is closed, and the manifest knows it. One that is gone
-        // already was rolled and flushed at this moment: the next sync looks again.
+        // An empty WAL needs no marker: it holds no data, and RocksDB's manifest tracks the previous WAL. If the WAL
+        // has disappeared, RocksDB has just rolled it over and flushed it, and the next sync checks again.
         let mark = match LogMark::of(&self.folder, newest) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             mark => mark?,
@@ -70,7 +73,7 @@ impl LogWatch {
         Ok(mark.filter(|mark| self.marked != Some(mark.number)))
     }
 
-    /// Notes the log durably.
+    /// Durably writes the marker file.
     pub(super) fn keep(&mut self, mark: LogMark) -> io::Result<()> {
         let draft = self.folder.join(DRAFT);
         let mut file = File::create(&draft)?;
@@ -83,23 +86,25 @@ impl LogWatch {
     }
 }
 
-/// What is wrong with the log that was written to last, if a note tells of one. Where a later log is there and that one is not, it was no
-/// longer needed, or the manifest misses it.
+/// Checks the WAL named in the marker file, and returns a description if it is missing or modified. A missing WAL is
+/// not reported if a later one exists. In that case either the missing WAL was obsolete, or RocksDB detects the loss
+/// through its manifest.
 pub(super) fn missing(folder: &Path) -> Result<Option<String>, StoreError> {
-    let io = |error: io::Error| StoreError::Io { action: "read which log it wrote to last", reason: error.to_string() };
+    let io =
+        |error: io::Error| StoreError::Io { action: "check its newest write-ahead log", reason: error.to_string() };
     let bytes = match fs::read(folder.join(FILE)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         read => read.map_err(io)?,
     };
     let Ok(mark) = codec::decode::<LogMark>(&bytes, NOTE_BYTES) else {
-        return Ok(Some(format!("a readable {FILE}")));
+        return Ok(Some(format!("a readable {FILE} file")));
     };
     let name = name(mark.number);
     let logs = numbers(folder).map_err(io)?;
     if logs.contains(&mark.number) {
         let found = beginning(folder, mark.number, mark.bytes).map_err(io)?;
         let is_it = Hash::of(&found) == mark.beginning;
-        return Ok((!is_it).then(|| format!("what was written to the write-ahead log {name}")));
+        return Ok((!is_it).then(|| format!("the content of the write-ahead log {name}")));
     }
     let is_newest = logs.iter().all(|log| *log < mark.number);
     Ok(is_newest.then(|| format!("the write-ahead log {name}")))
@@ -109,7 +114,7 @@ fn name(number: u64) -> String {
     format!("{number:06}.log")
 }
 
-/// The numbers of the logs in a folder.
+/// Returns the numbers of the WAL files in a directory.
 fn numbers(folder: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(folder)? {

@@ -1,37 +1,37 @@
-//! The in-memory twin of the store: what a disk does, including its worst habits, under a test's control.
+//! An in-memory store with fault injection: power loss, torn writes, failed or fake syncs, bit flips and a full disk.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::storage::{Durable, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch};
+use crate::storage::{DurableCallback, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch};
 
 type Name = (Table, Vec<u8>);
 type Tables = BTreeMap<Name, Vec<u8>>;
 
-/// Bytes before each record of the twin's write-ahead log: length and checksum.
+/// Size of the header of each simulated write-ahead log record: length and checksum.
 const RECORD_HEADER_BYTES: usize = 4 + CHECKSUM_BYTES;
 const CHECKSUM_BYTES: usize = 8;
 
-/// When a durable write completes.
+/// Controls when a durable write completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FlushMode {
-    /// At once, inside the call.
+    /// The write completes before the call returns.
     Immediate,
-    /// When the test calls [`MemDisk::flush`].
+    /// The write completes when the test calls [`MemDisk::flush`].
     Manual,
 }
 
-/// What a crash left.
+/// The outcome of a simulated crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CrashReport {
-    /// Unsynced batches that were on disk all the same.
+    /// Number of unsynced batches that survived.
     pub kept_batches: usize,
-    /// Unsynced batches that are gone, the torn one included.
+    /// Number of unsynced batches that were lost, including a torn one.
     pub lost_batches: usize,
 }
 
-/// A disk that outlives the processes (handles) using it.
+/// A simulated disk. Its contents persist when handles are dropped and reopened.
 #[derive(Clone)]
 pub struct MemDisk {
     inner: Arc<Mutex<Disk>>,
@@ -43,15 +43,15 @@ struct Disk {
     durable: Tables,
     wal: Vec<u8>,
     wal_batches: usize,
-    pending: Vec<Durable>,
+    pending: Vec<DurableCallback>,
     generation: u64,
-    /// Says that it synced and did not.
+    /// Whether syncs report success without persisting anything.
     lies: bool,
-    /// Takes no further write.
+    /// Whether writes fail because the disk is full.
     full: bool,
 }
 
-/// An open handle; after a crash of its disk it answers [`StoreError::Closed`].
+/// An open handle to a simulated disk. After the disk crashes, all operations return [`StoreError::Closed`].
 #[derive(Clone)]
 pub struct MemStore {
     disk: MemDisk,
@@ -59,7 +59,7 @@ pub struct MemStore {
 }
 
 impl MemDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new(mode: FlushMode) -> Self {
         Self {
@@ -77,13 +77,13 @@ impl MemDisk {
         }
     }
 
-    /// Opens the disk; handles from before the last crash stay closed.
+    /// Opens a new handle. Handles opened before the last crash remain closed.
     #[must_use]
     pub fn open(&self) -> MemStore {
         MemStore { disk: self.clone(), generation: self.lock().generation }
     }
 
-    /// Makes everything written so far durable and completes the waiting callbacks; returns how many.
+    /// Makes all writes durable and completes the pending callbacks. Returns the number of callbacks.
     pub fn flush(&self) -> usize {
         let pending = self.lock().sync();
         let completed = pending.len();
@@ -93,8 +93,8 @@ impl MemDisk {
         completed
     }
 
-    /// The device fails a sync: what waited for it is told so, and what reached the disk is unknown. The process has to
-    /// end; follow with [`Self::crash`].
+    /// Simulates a failed sync. Pending callbacks receive an error, and the on-disk state is undefined. A real process
+    /// must exit at this point, so follow with [`Self::crash`].
     pub fn fail_flush(&self) {
         let pending = std::mem::take(&mut self.lock().pending);
         for done in pending {
@@ -102,30 +102,31 @@ impl MemDisk {
         }
     }
 
-    /// From now on (until told otherwise) the device reports syncs as done and leaves everything to its volatile cache.
+    /// Enables or disables fake syncs. A fake sync reports success but leaves the data in the volatile cache.
     pub fn lie_about_syncs(&self, lies: bool) {
         self.lock().lies = lies;
     }
 
-    /// Fills the disk up, or makes room again: no write succeeds on a full one.
+    /// Sets whether the disk is full. All writes to a full disk fail.
     pub fn fill(&self, full: bool) {
         self.lock().full = full;
     }
 
-    /// Callbacks waiting for a flush.
+    /// Returns the number of callbacks waiting for a flush.
     #[must_use]
     pub fn pending(&self) -> usize {
         self.lock().pending.len()
     }
 
-    /// Bytes of the write-ahead log that no flush covers yet.
+    /// Returns the number of unsynced bytes in the write-ahead log.
     #[must_use]
     pub fn unsynced_bytes(&self) -> usize {
         self.lock().wal.len()
     }
 
-    /// Pulls the plug. Of the unsynced bytes the first `keep_bytes` reach the disk: whole batches among them survive,
-    /// a torn one fails its checksum and is dropped with all that follows. Waiting callbacks are never called.
+    /// Simulates a power loss. Of the unsynced data, only the first `keep_bytes` bytes reach the disk. Complete batches
+    /// survive. A torn batch fails its checksum and is dropped with all later batches. Pending callbacks are never
+    /// called.
     pub fn crash(&self, keep_bytes: usize) -> CrashReport {
         let (report, orphans) = {
             let mut disk = self.lock();
@@ -142,7 +143,7 @@ impl MemDisk {
         report
     }
 
-    /// Flips one bit of a stored value, as a decaying disk would; false if there is no such key or bit.
+    /// Flips one bit of a stored value to simulate bit rot. Returns `false` if the key or the bit does not exist.
     pub fn flip_bit(&self, table: Table, key: &[u8], bit: usize) -> bool {
         let mut disk = self.lock();
         let name = (table, key.to_vec());
@@ -157,7 +158,8 @@ impl MemDisk {
         flipped
     }
 
-    /// Removes a key behind everybody's back; false if it was absent.
+    /// Removes a key without going through the write-ahead log, to simulate data loss. Returns `false` if the key did
+    /// not exist.
     pub fn lose_key(&self, table: Table, key: &[u8]) -> bool {
         let mut disk = self.lock();
         let name = (table, key.to_vec());
@@ -171,7 +173,7 @@ impl MemDisk {
 }
 
 impl Disk {
-    fn sync(&mut self) -> Vec<Durable> {
+    fn sync(&mut self) -> Vec<DurableCallback> {
         if self.lies {
             return std::mem::take(&mut self.pending);
         }
@@ -206,7 +208,7 @@ fn checksum(record: &[u8]) -> [u8; CHECKSUM_BYTES] {
     sum
 }
 
-/// Applies whole, intact records up to the first that is neither; returns how many.
+/// Applies records up to the first incomplete or corrupt one. Returns the number of records applied.
 fn replay(mut wal: &[u8], tables: &mut Tables) -> usize {
     let mut applied = 0;
     while let Some((header, rest)) = wal.split_at_checked(RECORD_HEADER_BYTES) {
@@ -305,7 +307,7 @@ impl KvStore for MemStore {
         self.open()?.apply(batch)
     }
 
-    fn write_durable(&self, batch: &WriteBatch, done: Durable) {
+    fn write_durable(&self, batch: &WriteBatch, done: DurableCallback) {
         let outcome = self.open().and_then(|mut disk| {
             disk.apply(batch)?;
             Ok(match disk.mode {
@@ -327,5 +329,4 @@ impl KvStore for MemStore {
 }
 
 #[cfg(test)]
-#[path = "memory_tests.rs"]
 mod tests;

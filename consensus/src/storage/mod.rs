@@ -1,4 +1,19 @@
-//! Storage: one ordered key-value store per process, shared by every Raft group and by the node's own state.
+//! Ordered key-value storage, shared by all Raft groups and by the node's own state.
+//!
+//! A process has one store with one write-ahead log. A batch can therefore update several tables atomically, and a
+//! single fsync serves the pending writes of all groups (group commit).
+//!
+//! # Main types
+//!
+//! - [`KvStore`] is the store interface, and [`Table`] lists its keyspaces.
+//! - [`WriteBatch`] groups writes into one atomic update.
+//! - `RocksStore` (feature `rocksdb`) is the production implementation.
+//! - [`MemDisk`] and [`MemStore`] are an in-memory implementation with fault injection, for tests and simulation.
+//!
+//! # Invariants
+//!
+//! - Writes become visible and durable in call order, so a crash leaves a prefix of whole batches.
+//! - A failed fsync is never retried. It calls the [`FatalHandler`], which terminates the process.
 
 mod batch;
 mod error;
@@ -17,7 +32,7 @@ mod rocks;
 pub use batch::{Write, WriteBatch};
 pub use error::StoreError;
 pub use fatal::{FatalHandler, abort_on_fatal};
-pub use kv::{Durable, FrozenScan, KeyValue, KvStore, ScanLimit, Table, prefix_end};
+pub use kv::{DurableCallback, FrozenScan, KeyValue, KvStore, ScanLimit, Table, prefix_end};
 pub use memory::{CrashReport, FlushMode, MemDisk, MemStore};
 #[cfg(feature = "rocksdb")]
 pub use rocks::{RocksMemory, RocksStore};

@@ -1,4 +1,4 @@
-//! The store of real processes: one RocksDB, one write-ahead log, one flusher thread.
+//! The production store: one RocksDB instance with one write-ahead log and one flusher thread.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,67 +13,70 @@ use crate::storage::files;
 use crate::storage::flusher::Flusher;
 use crate::storage::log_mark::LogWatch;
 use crate::storage::{
-    Durable, FatalHandler, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch,
+    DurableCallback, FatalHandler, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch,
 };
 
-/// All write buffers together may take as much as so many of one table: the tables are rarely busy at the same time.
+/// Total memtable budget, as a multiple of one table's memtable size. It is less than the number of tables, because
+/// they are rarely all busy at once.
 const BUSY_TABLES: usize = 3;
-/// Size of all logs after which idle tables are flushed, so that no quiet table pins old logs.
+/// Total WAL size above which idle tables are flushed, so that they do not pin old WAL files.
 const MAX_WAL_BYTES: u64 = 64 << 20;
-/// With large write buffers the logs may be as long as so many of them.
+/// WAL size limit as a multiple of the memtable size. It applies if the result exceeds `MAX_WAL_BYTES`.
 const WAL_BUFFERS: u64 = 4;
-/// Files kept open.
+/// Maximum number of open files.
 const MAX_OPEN_FILES: i32 = 128;
-/// Part of a write buffer for a filter, so that a key that is not in it costs little.
+/// Fraction of a memtable used for its Bloom filter, which makes lookups of absent keys cheap.
 const MEMTABLE_BLOOM: f64 = 0.05;
-/// Scans of more entries leave nothing in the cache: who walks through a table comes by once, and would push out the blocks that
-/// single keys are read from again and again.
+/// Scans of more entries than this bypass the block cache. A large scan reads each block only once, and caching these
+/// blocks would evict the ones needed for point lookups.
 const CACHED_SCAN_ENTRIES: usize = 256;
-/// Values from so many bytes on stand in files of their own.
+/// Values of at least this many bytes are stored in blob files.
 const BLOB_BYTES_MIN: u64 = 4_096;
-/// Threads that write buffers out, and that merge files.
+/// Number of RocksDB threads that flush memtables.
 const FLUSHING_THREADS: i32 = 1;
-const MERGING_THREADS: i32 = 1;
-/// How far RocksDB's threads stand back when processors are scarce, as `nice` counts it: they get a tenth of what a thread that votes gets.
-/// Blocks were late by half a second whenever a large buffer was written out; at 19 a busy machine might never finish that.
-const MERGING_NICE: i32 = 10;
-/// RocksDB's own text logs kept, and their size.
+const COMPACTION_THREADS: i32 = 1;
+/// Nice value of RocksDB's background threads. Under CPU contention they get a tenth of the CPU time of a consensus
+/// thread. At normal priority, flushing a large memtable delayed blocks by half a second. At the lowest priority (19),
+/// a flush might never finish on a busy machine.
+const BACKGROUND_NICE: i32 = 10;
+/// Number of RocksDB info log files to keep.
 const TEXT_LOGS: usize = 2;
 const TEXT_LOG_BYTES: usize = 1 << 20;
 
-/// Memory that a database may take.
+/// The memory budget of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RocksMemory {
-    /// Cached blocks, shared by all tables.
+    /// Size of the block cache, which all tables share.
     pub block_cache_bytes: usize,
-    /// Write buffer of one table, of the state's twice as much; all of them together take at most three times as much.
+    /// Memtable size per table. The state table gets twice this size. The total for all tables is limited to three
+    /// times this size.
     pub memtable_bytes: usize,
 }
 
 impl Default for RocksMemory {
-    /// 8 MiB of blocks, 4 MiB of writes per table.
+    /// Returns an 8 MiB block cache and 4 MiB memtables.
     fn default() -> Self {
         Self { block_cache_bytes: 8 << 20, memtable_bytes: 4 << 20 }
     }
 }
 
-/// RocksDB behind the store trait.
+/// A key-value store backed by RocksDB.
 ///
-/// Recovery tolerates a torn tail of the log and nothing else; missing older logs are noticed through the manifest, and a folder without
-/// `CURRENT` or without the log that was written to last is refused before.
-/// After a failed fsync the fatal handler runs and no later write is accepted.
+/// The only damage that recovery tolerates is a torn write at the end of the write-ahead log. RocksDB detects missing
+/// older logs through its manifest. A directory without `CURRENT` or the newest log is rejected before opening. After a
+/// failed fsync, the fatal handler runs and all later writes fail.
 pub struct RocksStore {
-    // Dropped first: the thread holds the database too and has to let go of it before the lock file is free.
+    // Must be dropped first. The flusher thread holds a reference to the database, which keeps the lock file locked.
     flusher: Flusher,
     db: Arc<DB>,
     failed: Arc<AtomicBool>,
 }
 
 impl RocksStore {
-    /// Opens or creates the database in `path`, with as much memory as [`RocksMemory::default`] says.
+    /// Opens or creates the database in `path` with the [`RocksMemory::default`] budget.
     ///
     /// # Errors
-    /// Those of [`Self::open_with`].
+    /// See [`Self::open_with`].
     pub fn open(path: &Path, fatal: FatalHandler) -> Result<Self, StoreError> {
         Self::open_with(path, RocksMemory::default(), fatal)
     }
@@ -81,16 +84,16 @@ impl RocksStore {
     /// Opens or creates the database in `path`.
     ///
     /// # Errors
-    /// [`StoreError::Locked`] if another process has it open, [`StoreError::Corrupt`] if its files contradict each
-    /// other, [`StoreError::Io`] otherwise.
+    /// Returns [`StoreError::Locked`] if another process has the database open, [`StoreError::Corrupt`] if its files
+    /// are inconsistent, and [`StoreError::Io`] for other failures.
     pub fn open_with(path: &Path, memory: RocksMemory, fatal: FatalHandler) -> Result<Self, StoreError> {
         files::refuse_incomplete(path)?;
-        begin_merging_threads();
+        start_background_threads();
         let options = database_options(memory);
         let mut lru = LruCacheOptions::default();
         lru.set_capacity(memory.block_cache_bytes);
-        // By default a small cache falls into shards of half a MiB, in which the index of a large file finds no place: it was read
-        // anew for each key.
+        // By default, a small cache is split into 512 KiB shards. The index of a large file does not fit into one
+        // shard, so RocksDB would reread the index for every key. Use a single shard instead.
         lru.set_num_shard_bits(0);
         let cache = Cache::new_lru_cache_opts(&lru);
         let tables =
@@ -106,7 +109,7 @@ impl RocksStore {
         Ok(Self { flusher, db, failed })
     }
 
-    /// Approximate bytes in use by write buffers and cached blocks.
+    /// Returns the approximate memory used by memtables and cached blocks, in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let sum_of = |tables: &[Table], property: &str| {
@@ -114,7 +117,7 @@ impl RocksStore {
             let values = families.filter_map(|family| self.db.property_int_value_cf(family, property).ok().flatten());
             values.fold(0, u64::saturating_add)
         };
-        // The tables share one cache, so any of them tells of all of it; the index blocks are in there too.
+        // All tables share one cache, including index blocks, so querying one table is enough.
         let cached = sum_of(&Table::ALL[..1], "rocksdb.block-cache-usage");
         cached
             .saturating_add(sum_of(&Table::ALL, "rocksdb.cur-size-all-mem-tables"))
@@ -209,7 +212,7 @@ impl KvStore for RocksStore {
         self.write_batch(batch)
     }
 
-    fn write_durable(&self, batch: &WriteBatch, done: Durable) {
+    fn write_durable(&self, batch: &WriteBatch, done: DurableCallback) {
         match self.write_batch(batch) {
             Ok(()) => self.flusher.submit(done),
             Err(error) => done(Err(error)),
@@ -217,7 +220,7 @@ impl KvStore for RocksStore {
     }
 }
 
-/// The first entries of an iterator.
+/// Collects entries from an iterator, up to the limit.
 fn collect(
     items: impl Iterator<Item = Result<(Box<[u8]>, Box<[u8]>), rocksdb::Error>>,
     limit: ScanLimit,
@@ -235,7 +238,7 @@ fn collect(
     Ok(found)
 }
 
-/// Makes everything written so far durable, and notes which log it went to when that is another one than before.
+/// Syncs the write-ahead log, and updates the marker file if the log has rolled over.
 fn sync_log(db: &DB, watch: &mut LogWatch) -> Result<(), StoreError> {
     let io = |reason: String| StoreError::Io { action: "sync its log", reason };
     let mark = watch.look(memtable_version(db)?).map_err(|e| io(e.to_string()))?;
@@ -243,7 +246,8 @@ fn sync_log(db: &DB, watch: &mut LogWatch) -> Result<(), StoreError> {
     mark.map_or(Ok(()), |mark| watch.keep(mark)).map_err(|e| io(e.to_string()))
 }
 
-/// Rises whenever a table gets a new write buffer, without which no new log is begun.
+/// Returns a counter that increases whenever a table switches memtables. The write-ahead log rolls over only on such a
+/// switch.
 fn memtable_version(db: &DB) -> Result<u64, StoreError> {
     let mut sum = 0_u64;
     for table in Table::ALL {
@@ -254,17 +258,18 @@ fn memtable_version(db: &DB) -> Result<u64, StoreError> {
     Ok(sum)
 }
 
-/// Begins the threads that write out and merge, which all databases of a process share. A thread has the priority of the one that
-/// begins it. Should this fail, RocksDB begins them itself when it opens a database, and they stand back for nobody.
-fn begin_merging_threads() {
+/// Starts the process-wide flush and compaction threads at low priority. Threads inherit the priority of their parent,
+/// so a temporary low-priority thread spawns them. If this fails, RocksDB starts them at normal priority when it opens
+/// a database.
+fn start_background_threads() {
     let begin = || {
-        // Elsewhere this would be about the whole process.
+        // On other systems, `nice` applies to the whole process.
         if cfg!(target_os = "linux") {
-            rustix::process::nice(MERGING_NICE).ok();
+            rustix::process::nice(BACKGROUND_NICE).ok();
         }
         if let Ok(mut threads) = Env::new() {
             threads.set_high_priority_background_threads(FLUSHING_THREADS);
-            threads.set_low_priority_background_threads(MERGING_THREADS);
+            threads.set_low_priority_background_threads(COMPACTION_THREADS);
         }
     };
     if let Ok(thread) = std::thread::Builder::new().name("rocksdb-begin".into()).spawn(begin) {
@@ -282,7 +287,7 @@ fn database_options(memory: RocksMemory) -> Options {
     options.set_db_write_buffer_size(memory.memtable_bytes.saturating_mul(BUSY_TABLES));
     options.set_max_total_wal_size(MAX_WAL_BYTES.max(WAL_BUFFERS.saturating_mul(memory.memtable_bytes as u64)));
     options.set_max_open_files(MAX_OPEN_FILES);
-    options.set_max_background_jobs(FLUSHING_THREADS + MERGING_THREADS);
+    options.set_max_background_jobs(FLUSHING_THREADS + COMPACTION_THREADS);
     options.set_keep_log_file_num(TEXT_LOGS);
     options.set_max_log_file_size(TEXT_LOG_BYTES);
     options.set_log_level(LogLevel::Warn);
@@ -303,16 +308,17 @@ fn table_options(table: Table, cache: &Cache, memory: RocksMemory) -> Options {
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM);
     match table {
         Table::State => {
-            // Hashes and keys, which don't get smaller; the more of them a write buffer holds, the less often they are merged.
+            // Hashes and keys are incompressible, so disable compression. Use a larger memtable to make compactions
+            // less frequent.
             options.set_compression_type(DBCompressionType::None);
             options.set_write_buffer_size(memory.memtable_bytes.saturating_mul(2));
         }
         Table::Blocks | Table::RaftLog => {
-            // Whole blocks are written once, beside the tree of keys, which is merged again and again.
+            // Store blocks in blob files, so that compaction does not rewrite them repeatedly.
             options.set_enable_blob_files(true);
             options.set_min_blob_size(BLOB_BYTES_MIN);
             options.set_enable_blob_gc(true);
-            // Entries of the log are mostly signatures and soon deleted.
+            // Log entries consist mostly of incompressible signatures and are deleted soon.
             let is_log = matches!(table, Table::RaftLog);
             let compression = if is_log { DBCompressionType::None } else { DBCompressionType::Lz4 };
             options.set_compression_type(compression);

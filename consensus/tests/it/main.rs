@@ -1,4 +1,4 @@
-//! Consensus from outside: Raft groups, and the finality above them.
+//! Integration tests for Raft groups and finality.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod finality;

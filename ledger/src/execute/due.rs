@@ -1,4 +1,4 @@
-//! What falls due: processed before the transactions of a block, in order of time.
+//! Scheduled actions. Before its transactions, each block runs the due actions, earliest first.
 
 use crate::features::escrow::{claim, open};
 use crate::features::governance::proposals;
@@ -9,28 +9,29 @@ use crate::features::{auction, dividends, freeze, quota};
 use crate::outcome::DueEvent;
 use crate::records::Due;
 use crate::state::{StateError, keyspace};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Entries processed by one block, at most; the rest waits for the next.
+/// Maximum number of scheduled actions that one block processes. The rest wait for the next block.
 pub const MAX_DUE_PER_BLOCK: usize = 256;
 
-/// Processes what is due at the block's time.
-pub(crate) fn run(working: &mut Working<'_>) -> Result<Vec<DueEvent>, StateError> {
+/// Runs the scheduled actions that are due at the block's time.
+pub(crate) fn run(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateError> {
     let mut events = Vec::new();
     for (key, _) in working.scan(keyspace::DUE, MAX_DUE_PER_BLOCK)? {
         let (at, due) = keyspace::parse_due(&key)?;
         if at > working.now {
             break;
         }
-        // Gone whatever comes of it.
+        // Remove the entry even if the action fails.
         working.remove(key);
         working.commit();
         let before = events.len();
-        match carry_out(working, &due, &mut events) {
+        match run_action(working, &due, &mut events) {
             Ok(()) => {}
-            Err(Stop::State(error)) => return Err(error),
-            // Every node finds the same: did they stop here, all would, again at each start.
-            Err(Stop::Rejected(rejection)) => {
+            Err(ExecError::State(error)) => return Err(error),
+            // Record the failure and continue. The rejection is deterministic, so returning an error would halt every
+            // node, and would halt it again after each restart.
+            Err(ExecError::Rejected(rejection)) => {
                 working.abort();
                 events.truncate(before);
                 events.push(DueEvent::Failed { due, rejection });
@@ -41,7 +42,7 @@ pub(crate) fn run(working: &mut Working<'_>) -> Result<Vec<DueEvent>, StateError
     Ok(events)
 }
 
-fn carry_out(working: &mut Working<'_>, due: &Due, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
     match due {
         Due::VotingEnds(proposal) => proposals::count(working, *proposal, events),
         Due::Execute(proposal) => proposals::execute(working, *proposal, events),

@@ -1,4 +1,4 @@
-//! What every transaction goes through before and after its operation.
+//! Checks and charges common to all transactions: authorisation, nonce and fee.
 
 use std::borrow::Cow;
 
@@ -10,29 +10,29 @@ use crate::operation::Operation;
 use crate::operators::Operators;
 use crate::outcome::Outcome;
 use crate::records::Account;
-use crate::rejection::{Rejection, Severity, within};
+use crate::rejection::{Field, Rejection, Severity, within};
 use crate::signing::{ChainContext, KeyedSignature};
 use crate::state::StateError;
 use crate::transaction::{MAX_SIGNATURES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction};
 use crate::types::{AccountId, Scope, TxId, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-const _: () = assert!(MAX_TRANSACTIONS <= u32::MAX as usize, "positions fit their proofs");
-const _: () = assert!(MAX_TRANSACTION_WEIGHT <= MAX_BLOCK_WEIGHT, "every transaction fits a block");
+const _: () = assert!(MAX_TRANSACTIONS <= u32::MAX as usize, "transaction indices must fit the u32 in proofs");
+const _: () = assert!(MAX_TRANSACTION_WEIGHT <= MAX_BLOCK_WEIGHT, "the heaviest transaction must fit in a block");
 
-/// Carries out one transaction, keeping or forgetting what its operation did.
-pub(crate) fn run(working: &mut Working<'_>, signed: &SignedTransaction, id: TxId) -> Result<Outcome, StateError> {
+/// Executes one transaction, then commits or rolls back the changes of its operation.
+pub(crate) fn run(working: &mut WorkingState<'_>, signed: &SignedTransaction, id: TxId) -> Result<Outcome, StateError> {
     let rejected = |fee, rejection| Outcome::Rejected { fee, rejection };
     working.begin(&signed.tx.account)?;
     match authorize(working, signed) {
         Ok(()) => {}
-        Err(Stop::State(error)) => return Err(error),
-        Err(Stop::Rejected(rejection)) => return Ok(rejected(Uftns::ZERO, rejection)),
+        Err(ExecError::State(error)) => return Err(error),
+        Err(ExecError::Rejected(rejection)) => return Ok(rejected(Uftns::ZERO, rejection)),
     }
     let (fee, refused) = match charge(working, signed) {
         Ok(charged) => charged,
-        Err(Stop::State(error)) => return Err(error),
-        Err(Stop::Rejected(rejection)) => (Uftns::ZERO, Some(rejection)),
+        Err(ExecError::State(error)) => return Err(error),
+        Err(ExecError::Rejected(rejection)) => (Uftns::ZERO, Some(rejection)),
     };
     working.commit();
     if let Some(rejection) = refused {
@@ -45,17 +45,18 @@ pub(crate) fn run(working: &mut Working<'_>, signed: &SignedTransaction, id: TxI
             working.commit();
             Ok(Outcome::Executed { fee, effect })
         }
-        Err(Stop::Rejected(rejection)) => {
+        Err(ExecError::Rejected(rejection)) => {
             working.abort();
-            // Only the checks before the charge may give a milder verdict.
+            // The fee has been paid, so the rejection must have severity `Charged`. Other severities come only from the
+            // checks above.
             debug_assert_eq!(rejection.severity(), Severity::Charged);
             Ok(rejected(fee, rejection))
         }
-        Err(Stop::State(error)) => Err(error),
+        Err(ExecError::State(error)) => Err(error),
     }
 }
 
-/// Limits that hold whatever the state is, for a transaction of so many bytes.
+/// Checks the stateless size limits of a transaction whose encoded length is `bytes`.
 pub(crate) fn check_size(signed: &SignedTransaction, bytes: usize) -> Result<(), Rejection> {
     for list in [&signed.signatures, &signed.sponsor_signatures] {
         if list.len() > MAX_SIGNATURES {
@@ -65,10 +66,10 @@ pub(crate) fn check_size(signed: &SignedTransaction, bytes: usize) -> Result<(),
     if bytes > MAX_TRANSACTION_BYTES {
         return Err(Rejection::TooLarge { bytes: bytes as u64, max: MAX_TRANSACTION_BYTES as u64 });
     }
-    within("weight", signed.tx.weight(), 0, MAX_TRANSACTION_WEIGHT)
+    within(Field::Weight, signed.tx.weight(), 0, MAX_TRANSACTION_WEIGHT)
 }
 
-/// What needs no state but the chain's name; the size was checked before.
+/// Runs the checks that need only the chain context. The caller has already checked the size.
 fn check_stateless(signed: &SignedTransaction, context: &ChainContext) -> Result<(), Rejection> {
     let tx = &signed.tx;
     if tx.context() != *context {
@@ -84,21 +85,21 @@ fn check_stateless(signed: &SignedTransaction, context: &ChainContext) -> Result
     if (tx.sponsor.is_some() && !tx.op.is_sponsorable())
         || (tx.sponsor.is_none() && !signed.sponsor_signatures.is_empty())
     {
-        return Err(Rejection::SponsorNotAllowed(tx.op.name().into()));
+        return Err(Rejection::SponsorNotAllowed);
     }
     Ok(())
 }
 
-/// Whether the right keys signed and the transaction is next in line. The signatures themselves were checked before.
-pub(crate) fn authorize(working: &Working<'_>, signed: &SignedTransaction) -> Result<(), Stop> {
+/// Checks the signing keys, expiry and nonce. Does not verify the signatures themselves.
+pub(crate) fn authorize(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<(), ExecError> {
     check_stateless(signed, &working.chain.context)?;
     let tx = &signed.tx;
-    let account = working.look(&tx.account)?;
+    let account = working.peek_account(&tx.account)?;
     let operators = tx.op.needs_operators().then_some(&working.chain.operators);
     check_keys(&tx.account, account.as_deref(), signed.policy.as_ref(), &signed.signatures, operators)?;
     let mut payer_exists = account.is_some();
     if let Some(sponsor) = &tx.sponsor {
-        let record = working.look(sponsor)?;
+        let record = working.peek_account(sponsor)?;
         payer_exists = record.is_some();
         check_keys(sponsor, record.as_deref(), None, &signed.sponsor_signatures, None)?;
     }
@@ -116,7 +117,8 @@ pub(crate) fn authorize(working: &Working<'_>, signed: &SignedTransaction) -> Re
     }
 }
 
-/// The policy of an account: as known, as revealed, or that of the one key its identifier follows from.
+/// Returns an account's key policy. Prefers the stored policy, then the policy in the transaction. Otherwise tries a
+/// single-key policy for each signer, and returns the one that matches the account id.
 fn policy_of<'a>(
     id: &AccountId,
     account: Option<&'a Account>,
@@ -141,13 +143,13 @@ fn check_keys(
     operators: Option<&Operators>,
 ) -> Result<(), Rejection> {
     let policy = policy_of(id, account, revealed, signatures).ok_or(Rejection::UnknownPolicy(*id))?;
-    // Keys stand in strictly ascending order, so that none counts twice.
+    // Keys are in strictly ascending order, so no key is counted twice.
     let mut own = 0_u64;
     for keyed in signatures {
         if policy.contains(&keyed.key) {
             own = own.saturating_add(1);
         } else if !operators.is_some_and(|operators| operators.keys.contains(&keyed.key)) {
-            return Err(Rejection::StrangerKey { key: keyed.key, account: *id });
+            return Err(Rejection::UnauthorisedKey { key: keyed.key, account: *id });
         }
     }
     let threshold = u64::from(policy.threshold);
@@ -157,10 +159,11 @@ fn check_keys(
     Ok(())
 }
 
-/// Takes nonce and fee; tells what was paid and whether the operation may go on.
-fn charge(working: &mut Working<'_>, signed: &SignedTransaction) -> Result<(Uftns, Option<Rejection>), Stop> {
+/// Increments the nonce and charges the fee. Returns the amount paid, and a rejection if the full fee could not be
+/// paid.
+fn charge(working: &mut WorkingState<'_>, signed: &SignedTransaction) -> Result<(Uftns, Option<Rejection>), ExecError> {
     let tx = &signed.tx;
-    let account = working.account_for_good(&tx.account)?;
+    let account = working.account_mut_no_undo(&tx.account)?;
     if account.policy.is_none() {
         account.policy = policy_of(&tx.account, None, signed.policy.as_ref(), &signed.signatures).map(Cow::into_owned);
     }
@@ -174,24 +177,26 @@ fn charge(working: &mut Working<'_>, signed: &SignedTransaction) -> Result<(Uftn
     let fee = fee_of(working, signed);
     let funds = with_grant(working, signed, fee, balance)?;
     let refused = refuse_fee(fee, tx.fee_limit, funds).err();
-    // Whoever sets the limit too low or owns too little pays what there is: work was done to find out.
+    // If the fee limit or the balance is too low, charge a partial fee. Validators have already spent CPU time on the
+    // transaction.
     let paid = fee.min(tx.fee_limit).min(funds);
     working.take_fee(&payer, paid.min(balance))?;
     grants::take_fee(working, &payer, Uftns(paid.0.saturating_sub(balance.0)))?;
     Ok((paid, refused))
 }
 
-fn fee_of(working: &Working<'_>, signed: &SignedTransaction) -> Uftns {
+fn fee_of(working: &WorkingState<'_>, signed: &SignedTransaction) -> Uftns {
     working.chain.base_fee.fee(signed.tx.weight())
 }
 
-fn balance_of(working: &Working<'_>, id: &AccountId) -> Result<Uftns, StateError> {
-    Ok(working.look(id)?.map_or(Uftns::ZERO, |account| account.balance))
+fn balance_of(working: &WorkingState<'_>, id: &AccountId) -> Result<Uftns, StateError> {
+    Ok(working.peek_account(id)?.map_or(Uftns::ZERO, |account| account.balance))
 }
 
-/// What there is for a fee: where the balance falls short, also the account's grant. A sponsor's does not count, or it could be sold.
+/// Returns the funds available for a fee. Includes the sender's starter grant if the balance is too low. A sponsor's
+/// grant is excluded; otherwise the sponsor could sell its grant by paying other accounts' fees.
 fn with_grant(
-    working: &Working<'_>,
+    working: &WorkingState<'_>,
     signed: &SignedTransaction,
     fee: Uftns,
     balance: Uftns,
@@ -202,8 +207,8 @@ fn with_grant(
     Ok(Uftns(balance.0.saturating_add(grants::left(working, &signed.tx.account)?.0)))
 }
 
-/// What it costs and what its payer has, where the fee is within its limit and can be paid.
-pub(crate) fn check_fee(working: &Working<'_>, signed: &SignedTransaction) -> Result<(Uftns, Uftns), Stop> {
+/// Checks the fee against the fee limit and the payer's funds. Returns the fee and those funds.
+pub(crate) fn check_fee(working: &WorkingState<'_>, signed: &SignedTransaction) -> Result<(Uftns, Uftns), ExecError> {
     let tx = &signed.tx;
     let (fee, balance) = (fee_of(working, signed), balance_of(working, &tx.sponsor.unwrap_or(tx.account))?);
     let funds = with_grant(working, signed, fee, balance)?;
@@ -218,8 +223,8 @@ fn refuse_fee(fee: Uftns, limit: Uftns, balance: Uftns) -> Result<(), Rejection>
     if fee > balance { Err(Rejection::FeeUnaffordable { fee, balance }) } else { Ok(()) }
 }
 
-/// Whether it passes although everything may be frozen.
-pub(crate) fn not_frozen(working: &Working<'_>, op: &Operation) -> Result<(), Stop> {
+/// Rejects the operation during a global freeze, unless it is exempt.
+pub(crate) fn not_frozen(working: &WorkingState<'_>, op: &Operation) -> Result<(), ExecError> {
     if op.passes_global_freeze() || working.globals().frozen_since.is_none() {
         return Ok(());
     }

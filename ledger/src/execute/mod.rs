@@ -1,4 +1,18 @@
-//! Carrying out blocks.
+//! Block execution: the ledger's state transition function.
+//!
+//! [`execute`] takes the parent state and a block, and returns the changes to write and the commitment that validators
+//! vote on. It never writes to storage itself. The steps are:
+//!
+//! 1. Check the protocol version, the header, the transaction root and all signatures.
+//! 2. Pay the validators if a period or epoch has ended, then run the scheduled actions that are due.
+//! 3. For each transaction, check keys, expiry and nonce, charge the fee, and apply the operation. A rejected operation
+//!    is rolled back, but its fee stays charged.
+//! 4. Adjust the base fee. Pay the proposer, and pay hosting rewards and dividends to the modified accounts.
+//! 5. Activate any pending protocol upgrade or validator-set change, and check the invariants.
+//! 6. Update the state tree and the block history, and compute the commitment.
+//!
+//! The mempool and the proposer validate transactions beforehand with [`check`], [`assess`] and [`select`], which apply
+//! the same rules without changing the state.
 
 mod due;
 mod envelope;
@@ -11,14 +25,14 @@ pub use preflight::{Assessment, Selection, Urgency, assess, check, count_signed,
 
 use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::DividendRecord;
-use crate::features::emission::{PeriodRecord, SittingRecord};
+use crate::features::emission::{PeriodRecord, RewardIntervalRecord};
 use crate::features::governance::proposals;
 use crate::features::upgrades::{self, NEWEST_VERSION, Outdated};
 use crate::features::validators::{epochs, seats};
 use crate::features::{dividends, emission};
 use crate::finality::Commitment;
 use crate::invariants;
-use crate::invariants::Breach;
+use crate::invariants::InvariantViolation;
 use crate::merkle;
 use crate::mmr;
 use crate::outcome::{DueEvent, Outcome, outcomes_root};
@@ -28,102 +42,105 @@ use crate::smt;
 use crate::state::{ChangeSet, StateError, StateRead, keyspace};
 use crate::transaction::{Digester, Digests};
 use crate::types::{AccountId, BlockId, Epoch, Hash, Height, NodeId, Round, TimeMs, TxId};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// What a block did.
+/// The result of executing a block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Execution {
-    /// Everything there is to write.
+    /// All state changes to write.
     pub changes: ChangeSet,
-    /// One for each transaction, in order.
+    /// The outcome of each transaction, in order.
     pub outcomes: Vec<Outcome>,
-    /// What fell due in it, in order.
+    /// The block's automatic events, in order.
     pub due: Vec<DueEvent>,
-    /// What votes on the block vouch for.
+    /// The Merkle roots of the execution result. Validators sign them when they vote on the block.
     pub commitment: Commitment,
-    /// The block's name.
+    /// The block id.
     pub block: BlockId,
-    /// Its transactions' names, in order.
+    /// The transaction ids, in order.
     pub transactions: Vec<TxId>,
 }
 
-/// Why a block is not carried out at all. Where that is [the same on every machine](BlockError::is_deterministic), the
-/// entry is a recorded no-op.
+/// The reason a block cannot be executed. If the error is [deterministic](BlockError::is_deterministic), the Raft log
+/// entry that carries the block is recorded as a no-op.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message describes its fields")]
 pub enum BlockError {
     #[error("block is for another chain")]
     WrongChain,
-    #[error("block has height {found}, the next is {expected}")]
+    #[error("block has height {found}, expected {expected}")]
     WrongHeight { found: Height, expected: Height },
-    #[error("block extends {found}, the tip is {expected}")]
+    #[error("block extends {found}, but the tip is {expected}")]
     WrongParent { found: BlockId, expected: BlockId },
-    #[error("block was made on state {found}, the state is {expected}")]
+    #[error("block has parent state root {found}, expected {expected}")]
     WrongStateRoot { found: Hash, expected: Hash },
-    #[error("block is of epoch {found}, this is epoch {expected}")]
+    #[error("block has epoch {found}, expected {expected}")]
     WrongEpoch { found: Epoch, expected: Epoch },
-    #[error("block is of round {found}, this is round {expected}")]
+    #[error("block has round {found}, expected {expected}")]
     WrongRound { found: Round, expected: Round },
-    #[error("block carries a reset certificate, which level 1 knows nothing of")]
+    #[error("block has a reset certificate, which this implementation does not support")]
     UnexpectedReset,
-    #[error("block time {found:#} is not after its parent's, {parent:#}")]
-    TimeNotRising { found: TimeMs, parent: TimeMs },
-    #[error("block names validators {found}, the next are {expected}")]
+    #[error("block time {found:#} is not after the parent's time {parent:#}")]
+    TimeNotIncreasing { found: TimeMs, parent: TimeMs },
+    #[error("block has next validator set hash {found}, expected {expected}")]
     WrongValidators { found: Hash, expected: Hash },
-    #[error("node {0} proposed the block and is no validator")]
+    #[error("block proposer {0} is not a validator")]
     UnknownProposer(NodeId),
     #[error("the proposer's signature is not valid")]
     BadProposerSignature,
-    #[error("block holds {found} transactions, at most {max} are taken")]
+    #[error("block has {found} transactions, the limit is {max}")]
     TooManyTransactions { found: usize, max: usize },
-    #[error("block has a weight of {found}, at most {max} is taken")]
+    #[error("block has weight {found}, the limit is {max}")]
     TooHeavy { found: u64, max: u64 },
-    #[error("header names transactions {found}, the block holds {expected}")]
+    #[error("header has transaction root {found}, but the transactions hash to {expected}")]
     WrongTransactions { found: Hash, expected: Hash },
-    #[error("transaction {index} may not stand in a block")]
+    #[error("transaction {index} is invalid and must not be in a block")]
     VoidTransaction {
         index: usize,
         #[source]
         rejection: Rejection,
     },
-    #[error("state cannot be used")]
+    #[error("cannot read the ledger state")]
     State(#[from] StateError),
-    #[error("the block does not keep the books")]
-    Broken(#[from] Box<Breach>),
+    #[error("the block violates a ledger invariant")]
+    Broken(#[from] Box<InvariantViolation>),
     #[error(transparent)]
     Outdated(#[from] Outdated),
 }
 
-impl From<Breach> for BlockError {
-    fn from(breach: Breach) -> Self {
+impl From<InvariantViolation> for BlockError {
+    fn from(breach: InvariantViolation) -> Self {
         match breach {
-            Breach::State(error) => Self::State(error),
+            InvariantViolation::State(error) => Self::State(error),
             breach => Self::Broken(Box::new(breach)),
         }
     }
 }
 
 impl BlockError {
-    /// Whether every machine refuses the block alike, and it passes without effect. If not, this machine must stop instead of going
-    /// on: unreadable state and unknown rules are its own fault, and what does not keep the books is a defect of the program or of its state.
+    /// Returns whether every node rejects the block in the same way. If so, the block can be skipped. If not, this node
+    /// must halt.
+    ///
+    /// Unreadable state and an unsupported protocol version are local faults. An invariant violation indicates a bug or
+    /// corrupt state.
     #[must_use]
     pub const fn is_deterministic(&self) -> bool {
         !matches!(self, Self::State(_) | Self::Broken(_) | Self::Outdated(_))
     }
 }
 
-/// Carries out a block on the state of its parent, checking every signature.
+/// Executes a block on its parent's state, verifying every signature.
 ///
 /// # Errors
-/// A block that may not follow, or state that cannot be read.
+/// Fails if the block is invalid or the state cannot be read.
 pub fn execute<S: StateRead>(state: &S, block: &Block) -> Result<Execution, BlockError> {
     execute_with(state, block, &Zip215)
 }
 
-/// As [`execute`], asking an oracle about signatures (which may remember verdicts).
+/// Like [`execute`], but verifies signatures through `oracle`, which may cache results.
 ///
 /// # Errors
-/// A block that may not follow, or state that cannot be read.
+/// Fails if the block is invalid or the state cannot be read.
 pub fn execute_with(
     state: &dyn StateRead,
     block: &Block,
@@ -141,26 +158,26 @@ pub fn execute_with(
     Ok(Execution { changes, outcomes, due, commitment, block: block_id, transactions })
 }
 
-/// What a block does to the records, before anything commits to it.
+/// The result of executing a block, before the Merkle roots are computed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// Changed records, without tree and tip.
+    /// The changed records, excluding the state tree and the tip.
     pub changes: ChangeSet,
-    /// One for each transaction, in order.
+    /// The outcome of each transaction, in order.
     pub outcomes: Vec<Outcome>,
-    /// What fell due in it, in order.
+    /// The block's automatic events, in order.
     pub due: Vec<DueEvent>,
-    /// Its transactions' names, in order.
+    /// The transaction ids, in order.
     pub transactions: Vec<TxId>,
 }
 
-/// The first half of [`execute_with`]: checks the block and carries out what it holds. Only [`execute_with`] gives roots; this is
-/// for measuring, and for whoever wants to know what a block would do.
+/// Validates and executes a block without computing the roots. This is the first half of [`execute_with`], for
+/// benchmarks and dry runs.
 ///
 /// # Errors
-/// A block that may not follow, or state that cannot be read.
+/// Fails if the block is invalid or the state cannot be read.
 pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle) -> Result<Applied, BlockError> {
-    let mut working = Working::open(state, block.header.height, block.header.time)?;
+    let mut working = WorkingState::open(state, block.header.height, block.header.time)?;
     upgrades::protocol(&working)?.check(NEWEST_VERSION)?;
     let fee_account = check_header(&working, block, oracle)?;
     let mut digester = Digester::new();
@@ -168,8 +185,8 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     check_transactions(block, &digests, oracle)?;
     let epoch_begins = epochs::note(&mut working)?;
     let mut due = Vec::new();
-    let turned = emission::turn(&mut working, epoch_begins, &mut due);
-    turned.map_err(|stop| stop.into_damage(SittingRecord::KEY))?;
+    let turned = emission::advance(&mut working, epoch_begins, &mut due);
+    turned.map_err(|stop| stop.into_state_error(RewardIntervalRecord::KEY))?;
     working.commit();
     due.extend(due::run(&mut working)?);
     working.fetch(block.transactions.iter().flat_map(|signed| signed.tx.accounts()))?;
@@ -178,7 +195,7 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     for (index, (signed, Digests { id, .. })) in block.transactions.iter().zip(digests).enumerate() {
         let outcome = envelope::run(&mut working, signed, id)?;
         if let Some(rejection) = outcome.rejection().filter(|rejection| rejection.severity() == Severity::Void) {
-            return Err(BlockError::VoidTransaction { index, rejection: rejection.clone() });
+            return Err(BlockError::VoidTransaction { index, rejection: *rejection });
         }
         outcomes.push(outcome);
         transactions.push(id);
@@ -187,16 +204,16 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
     pay_proposer(&mut working, &fee_account)?;
     working.commit();
     let hosts = emission::settle(&mut working);
-    due.extend(hosts.map_err(|stop| stop.into_damage(PeriodRecord::PREFIX))?);
+    due.extend(hosts.map_err(|stop| stop.into_state_error(PeriodRecord::PREFIX))?);
     let dividends = dividends::settle(&mut working);
-    due.extend(dividends.map_err(|stop| stop.into_damage(DividendRecord::PREFIX))?);
-    upgrades::turn(&mut working)?;
-    seats::turn(&mut working);
+    due.extend(dividends.map_err(|stop| stop.into_state_error(DividendRecord::PREFIX))?);
+    upgrades::advance(&mut working)?;
+    seats::advance(&mut working);
     Ok(Applied { changes: finish(working)?, outcomes, due, transactions })
 }
 
-/// Pays the collected share of the fees; that of a proposer who is locked out goes to the treasury.
-fn pay_proposer(working: &mut Working<'_>, account: &AccountId) -> Result<(), StateError> {
+/// Pays the proposer's share of the fees. If the proposer is jailed, the share goes to the treasury.
+fn pay_proposer(working: &mut WorkingState<'_>, account: &AccountId) -> Result<(), StateError> {
     let fees = working.take_proposer_fees();
     if fees.is_zero() {
         return Ok(());
@@ -204,24 +221,28 @@ fn pay_proposer(working: &mut Working<'_>, account: &AccountId) -> Result<(), St
     if working.jailed_until(account)?.is_some() {
         let treasury = &mut working.globals_mut().totals.treasury;
         let sum = treasury.checked_add(fees).ok_or(Rejection::AmountOverflow);
-        *treasury = sum.map_err(|rejection| Stop::from(rejection).into_damage(keyspace::GLOBALS))?;
+        *treasury = sum.map_err(|rejection| ExecError::from(rejection).into_state_error(keyspace::GLOBALS))?;
         return Ok(());
     }
-    // Fees come from balances, and all balances together fit.
-    working.credit(account, fees).map_err(|stop| stop.into_damage(keyspace::GLOBALS))
+    // Cannot overflow: fees come from balances, and the sum of all balances fits in a `u64`.
+    working.credit(account, fees).map_err(|stop| stop.into_state_error(keyspace::GLOBALS))
 }
 
-/// All changes of the block, if they keep what must hold.
-fn finish(mut working: Working<'_>) -> Result<ChangeSet, BlockError> {
-    proposals::weigh_opened(&mut working)?;
+/// Checks the invariants and returns all changes of the block.
+fn finish(mut working: WorkingState<'_>) -> Result<ChangeSet, BlockError> {
+    proposals::set_snapshot_weights(&mut working)?;
     working.commit();
     let totals = [working.opening(), &working.globals().totals];
-    invariants::check_block(working.base(), totals, working.moved(), working.kept_records())?;
+    invariants::check_block(working.base(), totals, working.moved(), working.committed_records())?;
     Ok(working.into_changes())
 }
 
-/// Checks what can be checked before any transaction; gives the account of the proposer.
-fn check_header(working: &Working<'_>, block: &Block, oracle: &dyn SignatureOracle) -> Result<AccountId, BlockError> {
+/// Validates the header and the block limits. Returns the proposer's account.
+fn check_header(
+    working: &WorkingState<'_>,
+    block: &Block,
+    oracle: &dyn SignatureOracle,
+) -> Result<AccountId, BlockError> {
     let (header, tip, chain) = (&block.header, working.tip, &working.chain);
     if header.chain != chain.context.chain {
         return Err(BlockError::WrongChain);
@@ -245,7 +266,7 @@ fn check_header(working: &Working<'_>, block: &Block, oracle: &dyn SignatureOrac
         return Err(BlockError::UnexpectedReset);
     }
     if header.time <= tip.time {
-        return Err(BlockError::TimeNotRising { found: header.time, parent: tip.time });
+        return Err(BlockError::TimeNotIncreasing { found: header.time, parent: tip.time });
     }
     let validators = chain.next_validators.as_ref().unwrap_or(&chain.validators).hash();
     if header.next_validators_hash != validators {
@@ -266,8 +287,8 @@ fn check_header(working: &Working<'_>, block: &Block, oracle: &dyn SignatureOrac
     Ok(proposer.account)
 }
 
-/// Checks that the header names these transactions, and the signatures of all of them at once. Whose keys they must be is checked
-/// where each is carried out.
+/// Checks the transaction root and batch-verifies all signatures. Key authorisation is checked later, when each
+/// transaction executes.
 fn check_transactions(block: &Block, digests: &[Digests], oracle: &dyn SignatureOracle) -> Result<(), BlockError> {
     let leaves: Vec<Hash> = digests.iter().map(|digests| digests.leaf).collect();
     let (found, expected) = (block.header.tx_root, merkle::root(&leaves));

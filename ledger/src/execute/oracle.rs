@@ -1,22 +1,22 @@
-//! Who says whether a signature holds.
+//! Pluggable signature verification.
 
-use crate::key_points::KeyPoints;
+use crate::key_points::KeyPointCache;
 use crate::keys::{PublicKey, Signature, verify};
 use crate::types::Hash;
 
-/// Verdicts on signatures. An implementation may remember them, so that no signature is checked twice in a process,
-/// but must agree with [`crate::keys::verify`].
+/// A signature verifier. An implementation may cache results to avoid verifying a signature twice, but must agree with
+/// [`crate::keys::verify`].
 pub trait SignatureOracle {
-    /// Whether a signature over a signing hash holds.
+    /// Returns whether a signature over a signing hash is valid.
     fn verify(&self, key: &PublicKey, message: &Hash, signature: &Signature) -> bool;
 
-    /// The position of the first that does not hold.
+    /// Returns the index of the first invalid signature, if any.
     fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
         items.iter().position(|(key, message, signature)| !self.verify(key, message, signature))
     }
 }
 
-/// Checks every signature, many at once where it can, and remembers nothing.
+/// Verifies every signature under the ZIP 215 rules, in batches where possible, without caching.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Zip215;
 
@@ -26,11 +26,11 @@ impl SignatureOracle for Zip215 {
     }
 
     fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
-        KeyPoints::default().first_invalid(items)
+        KeyPointCache::default().first_invalid(items)
     }
 }
 
-impl SignatureOracle for KeyPoints {
+impl SignatureOracle for KeyPointCache {
     fn verify(&self, key: &PublicKey, message: &Hash, signature: &Signature) -> bool {
         verify(key, message.as_bytes(), signature)
     }
@@ -41,13 +41,15 @@ impl SignatureOracle for KeyPoints {
     }
 }
 
-/// The position of the first item that does not hold, where `hold` says whether all of some do. Each question is about half as many as
-/// the one before: together they are about no more than twice as many as there are, however many are bad.
+/// Finds the index of the first invalid item by bisection. `hold` returns whether all items of a slice are valid.
+///
+/// Each slice is about half as long as the previous one. The search therefore checks at most about `2 * items.len()`
+/// items, regardless of how many are invalid.
 fn first_bad<T>(items: &[T], hold: impl Fn(&[T]) -> bool) -> Option<usize> {
     if hold(items) {
         return None;
     }
-    // One of `rest` is bad, and none before it.
+    // Invariant: `rest` contains an invalid item, and all items before it are valid.
     let (mut before, mut rest) = (0_usize, items);
     while rest.len() > 1 {
         let (left, right) = rest.split_at_checked(rest.len() >> 1)?;
@@ -67,7 +69,7 @@ mod tests {
 
     use super::first_bad;
 
-    /// What it finds, and how many items each question was about.
+    /// Runs the bisection. Returns the index of the first invalid item and the size of each checked batch.
     fn asked(items: &[bool]) -> (Option<usize>, Vec<usize>) {
         let questions = RefCell::new(Vec::new());
         let found = first_bad(items, |part| {
@@ -78,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_of_a_thousand_is_found_in_eleven_questions_wherever_it_is() {
+    fn bisects_1024_items_in_eleven_batches() {
         for bad in 0..1_024 {
             let (found, questions) = asked(&std::array::from_fn::<bool, 1_024, _>(|index| index != bad));
             assert_eq!(found, Some(bad));
@@ -91,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_first_is_found_and_the_work_is_bounded(items in prop::collection::vec(prop::bool::weighted(0.9), 0..300)) {
+        fn finds_first_invalid_item_with_bounded_work(items in prop::collection::vec(prop::bool::weighted(0.9), 0..300)) {
             let (found, questions) = asked(&items);
             prop_assert_eq!(found, items.iter().position(|good| !good));
             prop_assert!(questions.iter().sum::<usize>() <= 2 * items.len() + 10);

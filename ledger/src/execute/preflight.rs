@@ -1,4 +1,4 @@
-//! Looking ahead: one transaction at the door, or those a proposer puts into its block.
+//! Transaction validation before execution: mempool admission and selection for a block.
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -11,27 +11,28 @@ use crate::rejection::Rejection;
 use crate::state::{StateError, StateRead};
 use crate::transaction::{Digester, Digests, SignedTransaction};
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// What a proposer takes and what it leaves.
+/// The result of selecting transactions for a block.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Selection {
-    /// For the block, in order.
+    /// Transactions to include, in order.
     pub included: Vec<SignedTransaction>,
-    /// Not for this block. [`Rejection::is_premature`] tells those that may pass later from those to drop.
+    /// Transactions that are invalid for this block. [`Rejection::is_premature`] identifies those that may become valid
+    /// later; drop the others.
     pub refused: Vec<(SignedTransaction, Rejection)>,
-    /// Fit for a block, but this one is full.
+    /// Valid transactions that did not fit in this block.
     pub left: Vec<SignedTransaction>,
 }
 
-/// Room kept for the header and the list's own bytes.
-const HEADER_ROOM: usize = 4_096;
+/// Bytes reserved for the header and the encoding of the transaction list.
+const HEADER_RESERVE_BYTES: usize = 4_096;
 
-/// Whether a transaction would be taken into the next block at this time: chain, size, signatures, expiry, account, nonce, global freeze, fee.
-/// `Ok(Err(..))` is the reason why not.
+/// Checks whether the next block would accept a transaction at time `now`: chain, size, signatures, expiry, account,
+/// nonce, global freeze and fee. Returns `Ok(Err(..))` with the reason if it would not.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn check(
     state: &dyn StateRead,
     now: TimeMs,
@@ -44,21 +45,22 @@ pub fn check(
     Ok(verdict.and_then(|()| check_signatures(signed, &digests.message, oracle)))
 }
 
-/// What passes before everything else, in ascending order: it finds room wherever it is kept, and is ordered first.
+/// Priority class of a transaction, from lowest to highest. Urgent transactions get space in every queue and go first
+/// in a block.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
     #[default]
     None,
-    /// A vote that counts.
+    /// A valid governance vote.
     Vote,
-    /// Proof of an offence that is not punished yet.
+    /// Evidence of an offence that has not been punished yet.
     Evidence,
-    /// A freeze or thaw of the operators.
+    /// A freeze or thaw command from the operators.
     Order,
 }
 
 impl Urgency {
-    /// That of an operation, if it would be carried out.
+    /// Returns the priority class of an operation, assuming that the operation is valid.
     #[must_use]
     pub const fn claimed_by(op: &Operation) -> Self {
         match op {
@@ -70,66 +72,72 @@ impl Urgency {
     }
 }
 
-/// What a pool has to know of a transaction that the ledger takes, now or once the earlier ones of its account are ordered.
+/// Mempool metadata for a transaction. The transaction is either valid now, or becomes valid once the sender's earlier
+/// transactions are in a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assessment {
-    /// The next nonce of its account.
+    /// The account's next nonce.
     pub next_nonce: u64,
-    /// Who pays for it: the account, or its sponsor.
+    /// The fee payer: the account or its sponsor.
     pub payer: AccountId,
-    /// What the payer has for fees: with its grant, where that is needed.
+    /// The payer's funds for fees, including its grant if the balance is too low.
     pub balance: Uftns,
-    /// What it costs now.
+    /// The fee at the current base fee.
     pub fee: Uftns,
-    /// Its encoded length.
+    /// Encoded length in bytes.
     pub bytes: usize,
-    /// None, until [`urgency`] was asked.
+    /// The priority class. Starts as `Urgency::None`; call [`urgency`] to determine the actual class.
     pub urgency: Urgency,
 }
 
-/// As [`check`] for many, on one look at the state and without the signatures: those are [`invalid_signatures`]'s, which needs no
-/// state. A nonce that is ahead is no reason against a transaction, for whoever sends several in a row numbers them; but everything else has
-/// to hold for it as well.
+/// Like [`check`], but checks a batch against one state snapshot and does not verify signatures (see
+/// [`invalid_signatures`]). A future nonce is accepted, because a client may send several transactions in a row. All
+/// other checks still apply.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn assess(
     state: &dyn StateRead,
     now: TimeMs,
     all: &[SignedTransaction],
 ) -> Result<Vec<Result<Assessment, Rejection>>, StateError> {
     let mut working = open(state, now)?;
-    // Receivers are looked at by nobody yet.
+    // Prefetch only senders and sponsors. These checks do not read recipient accounts.
     working.fetch(all.iter().flat_map(|signed| iter::once(signed.tx.account).chain(signed.tx.sponsor)))?;
     let mut digester = Digester::new();
     let assessed = |signed: &SignedTransaction| match assess_one(&working, signed, &digester.digests(signed)) {
         Ok(assessment) => Ok(Ok(assessment)),
-        Err(Stop::Rejected(rejection)) => Ok(Err(rejection)),
-        Err(Stop::State(error)) => Err(error),
+        Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
+        Err(ExecError::State(error)) => Err(error),
     };
     all.iter().map(assessed).collect()
 }
 
-fn assess_one(working: &Working<'_>, signed: &SignedTransaction, digests: &Digests) -> Result<Assessment, Stop> {
+fn assess_one(
+    working: &WorkingState<'_>,
+    signed: &SignedTransaction,
+    digests: &Digests,
+) -> Result<Assessment, ExecError> {
     envelope::check_size(signed, digests.bytes)?;
     let tx = &signed.tx;
     match envelope::authorize(working, signed) {
-        // A newcomer registers step by step, and nobody knows it: nothing of it can be on its way.
-        Err(Stop::Rejected(Rejection::NonceAhead { .. })) if tx.sponsor.is_none() => {}
+        // Accept a future nonce, except in a sponsored transaction. A sponsored new node sends one transaction at a
+        // time, so it never has an earlier one pending.
+        Err(ExecError::Rejected(Rejection::NonceAhead { .. })) if tx.sponsor.is_none() => {}
         authorized => authorized?,
     }
     envelope::not_frozen(working, &tx.op)?;
     let (fee, balance) = envelope::check_fee(working, signed)?;
-    let next_nonce = working.look(&tx.account)?.map_or(0, |account| account.nonce);
+    let next_nonce = working.peek_account(&tx.account)?.map_or(0, |account| account.nonce);
     let payer = tx.sponsor.unwrap_or(tx.account);
     Ok(Assessment { next_nonce, payer, balance, fee, bytes: digests.bytes, urgency: Urgency::None })
 }
 
-/// Only what would be carried out is urgent: else anybody could call anything a vote. Finding out costs as much as carrying it out, so ask
-/// once the signatures hold.
+/// Determines a transaction's priority class. Only an operation that would succeed is urgent; otherwise invalid votes
+/// could jump the queue. This costs as much as executing the operation, so verify the signatures first.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -> Result<Urgency, StateError> {
     let (tx, urgency) = (&signed.tx, Urgency::claimed_by(&signed.tx.op));
     if urgency == Urgency::None {
@@ -138,12 +146,13 @@ pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -
     let call = Call { account: tx.account, id: signed.id(), sponsor: tx.sponsor, signatures: &signed.signatures };
     match tx.op.apply(&mut open(state, now)?, &call) {
         Ok(_) => Ok(urgency),
-        Err(Stop::Rejected(_)) => Ok(Urgency::None),
-        Err(Stop::State(error)) => Err(error),
+        Err(ExecError::Rejected(_)) => Ok(Urgency::None),
+        Err(ExecError::State(error)) => Err(error),
     }
 }
 
-/// For each transaction the first key whose signature does not hold. All are verified together; only where that fails, one by one.
+/// Returns, for each transaction, the first key with an invalid signature. Verifies everything in one batch, and falls
+/// back to individual checks only if the batch fails.
 #[must_use]
 pub fn invalid_signatures(all: &[&SignedTransaction], oracle: &dyn SignatureOracle) -> Vec<Option<PublicKey>> {
     let items: Vec<_> = all.iter().flat_map(|signed| keyed(signed, signed.tx.signing_hash())).collect();
@@ -157,8 +166,10 @@ pub fn invalid_signatures(all: &[&SignedTransaction], oracle: &dyn SignatureOrac
     all.iter().map(invalid).collect()
 }
 
-/// So many transactions come before the first that is not signed by the keys it names. A bad signature costs about as much here as the good
-/// ones: for those whose sender answers for all of them.
+/// Returns the number of transactions before the first one with an invalid signature.
+///
+/// This is cheaper than [`invalid_signatures`] when a signature is invalid, because it stops at the first. Use it when
+/// one sender is responsible for the whole batch.
 #[must_use]
 pub fn count_signed(all: &[&SignedTransaction], oracle: &dyn SignatureOracle) -> usize {
     let items: Vec<_> = all.iter().flat_map(|signed| keyed(signed, signed.tx.signing_hash())).collect();
@@ -167,20 +178,21 @@ pub fn count_signed(all: &[&SignedTransaction], oracle: &dyn SignatureOracle) ->
     owners.nth(invalid).unwrap_or(0)
 }
 
-fn open(state: &dyn StateRead, now: TimeMs) -> Result<Working<'_>, StateError> {
+fn open(state: &dyn StateRead, now: TimeMs) -> Result<WorkingState<'_>, StateError> {
     let tip: crate::records::Tip = crate::state::read_or_corrupt(state, crate::state::keyspace::TIP)?;
-    Working::open(state, tip.height.next(), now)
+    WorkingState::open(state, tip.height.next(), now)
 }
 
 fn keyed(signed: &SignedTransaction, message: Hash) -> impl Iterator<Item = (PublicKey, Hash, Signature)> {
     signed.keyed().map(move |keyed| (keyed.key, message, keyed.signature))
 }
 
-/// Picks transactions for a block at this time: signed, unexpired, each account's in order of nonce without gaps, within the
-/// limits of a block. Candidates are taken in the order given, but a nonce that is ahead waits for those before it.
+/// Selects transactions for a block at time `now`: validly signed, unexpired, with consecutive nonces per account, and
+/// within the block limits. Candidates keep their order, except that a transaction with a future nonce is moved after
+/// the sender's earlier transactions.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn select(
     state: &dyn StateRead,
     now: TimeMs,
@@ -190,7 +202,7 @@ pub fn select(
     let mut working = open(state, now)?;
     working.fetch(candidates.iter().flat_map(|signed| signed.tx.accounts()))?;
     let (mut selection, mut digester) = (Selection::default(), Digester::new());
-    let (mut room, mut weight_room) = (MAX_BLOCK_BYTES.saturating_sub(HEADER_ROOM), MAX_BLOCK_WEIGHT);
+    let (mut room, mut weight_room) = (MAX_BLOCK_BYTES.saturating_sub(HEADER_RESERVE_BYTES), MAX_BLOCK_WEIGHT);
     let mut waiting: BTreeMap<AccountId, BTreeMap<u64, (SignedTransaction, Rejection)>> = BTreeMap::new();
     for candidate in candidates {
         let mut next = Some(candidate);
@@ -207,10 +219,11 @@ pub fn select(
                         continue;
                     }
                     (room, weight_room) = (room.saturating_sub(bytes), weight_room.saturating_sub(weight));
-                    // Runs it, so that later candidates meet the nonces, balances and accounts they will meet in the block.
+                    // Execute the transaction, so that later candidates see the same nonces, balances and accounts as
+                    // in the block.
                     envelope::run(&mut working, &signed, id)?;
                     selection.included.push(signed);
-                    let nonce = working.look(&account)?.map_or(0, |record| record.nonce);
+                    let nonce = working.peek_account(&account)?.map_or(0, |record| record.nonce);
                     next = waiting.get_mut(&account).and_then(|later| later.remove(&nonce)).map(|(signed, _)| signed);
                 }
                 Err(rejection @ Rejection::NonceAhead { .. }) => {
@@ -227,9 +240,9 @@ pub fn select(
     Ok(selection)
 }
 
-/// All but the signatures.
+/// Runs every admission check except signature verification.
 fn admit(
-    working: &Working<'_>,
+    working: &WorkingState<'_>,
     signed: &SignedTransaction,
     digests: &Digests,
 ) -> Result<Result<(), Rejection>, StateError> {
@@ -238,14 +251,15 @@ fn admit(
     }
     match envelope::authorize(working, signed).and_then(|()| envelope::not_frozen(working, &signed.tx.op)) {
         Ok(()) => {}
-        Err(Stop::State(error)) => return Err(error),
-        Err(Stop::Rejected(rejection)) => return Ok(Err(rejection)),
+        Err(ExecError::State(error)) => return Err(error),
+        Err(ExecError::Rejected(rejection)) => return Ok(Err(rejection)),
     }
-    // A block charges what there is for such a transaction; an honest proposer leaves it out.
+    // Execution would reject a transaction that cannot pay its full fee, but would still charge a partial fee. An
+    // honest proposer therefore omits the transaction.
     match envelope::check_fee(working, signed) {
         Ok(_) => Ok(Ok(())),
-        Err(Stop::Rejected(rejection)) => Ok(Err(rejection)),
-        Err(Stop::State(error)) => Err(error),
+        Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
+        Err(ExecError::State(error)) => Err(error),
     }
 }
 

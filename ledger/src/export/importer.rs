@@ -1,12 +1,13 @@
-//! Reading an export line by line.
+//! Streaming import of a state export.
 
-use super::{FORMAT, Head, ImportError, NOT_AS_WRITTEN, entry, text};
+use super::{FORMAT, Head, ImportError, NOT_CANONICAL, entry, text};
 use crate::codec::encode;
 use crate::records::Tip;
 use crate::smt;
 use crate::state::{ChangeSet, Entry, MemoryState, keyspace};
 
-/// Takes the lines of an export in order. The history of blocks, which grows with the chain, is handed on and not kept.
+/// A streaming reader for a state export. The block history grows with the chain, so its entries are returned to the
+/// caller instead of buffered.
 #[derive(Debug)]
 pub struct Importer {
     tip: Tip,
@@ -17,10 +18,10 @@ pub struct Importer {
 }
 
 impl Importer {
-    /// Begins with the first line of the export; `number` is how errors are to count it.
+    /// Starts an import from the header line. `number` is its line number, for error messages.
     ///
     /// # Errors
-    /// Another format.
+    /// Fails if the line is not a header of the supported format.
     pub fn begin(number: u64, first: &str) -> Result<Self, ImportError> {
         let refused = |reason: String| ImportError::Head { line: number, reason };
         let head: Head = serde_json::from_str(first).map_err(|error| refused(error.to_string()))?;
@@ -28,22 +29,22 @@ impl Importer {
             return Err(refused(head.format.chars().take(60).collect()));
         }
         if text(&head).as_deref() != Ok(first) {
-            return Err(refused(NOT_AS_WRITTEN.into()));
+            return Err(refused(NOT_CANONICAL.into()));
         }
         let (records, beside) = (ChangeSet::new(), ChangeSet::new());
         Ok(Self { tip: head.tip, records, beside, last: Vec::new(), line: number })
     }
 
-    /// The block the state is after, by its own word.
+    /// Returns the tip from the header line, without verifying it.
     #[must_use]
     pub const fn tip(&self) -> &Tip {
         &self.tip
     }
 
-    /// Takes the next line; gives it back where it is a node of the range of blocks.
+    /// Reads the next line. Returns the entry if it is a node of the block history (Merkle mountain range).
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the line is malformed or out of order.
     pub fn take(&mut self, line: &str) -> Result<Option<Entry>, ImportError> {
         self.line = self.line.saturating_add(1);
         let (key, value) = entry(line).map_err(|reason| ImportError::Line { line: self.line, reason })?;
@@ -59,10 +60,10 @@ impl Importer {
         Ok(None)
     }
 
-    /// Everything there is to write but the range of blocks: trees and tip are made anew.
+    /// Rebuilds the state tree and the tip. Returns all entries to write, except the block history.
     ///
     /// # Errors
-    /// Another root than the first line says.
+    /// Fails if the state root differs from the header line.
     pub fn finish(self) -> Result<ChangeSet, ImportError> {
         let Self { tip, mut records, mut beside, .. } = self;
         let found = smt::update(&MemoryState::new(), &mut records)?;

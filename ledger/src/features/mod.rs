@@ -1,4 +1,17 @@
-//! What the ledger is for, feature by feature: operations with their records, keys and what falls due.
+//! The ledger's business logic, one module per feature.
+//!
+//! A feature defines its operations, the effects that they return, its records and their key prefixes, and its
+//! scheduled actions. [`crate::operation`] lists all operations, and [`crate::execute`] dispatches to them.
+//!
+//! - Tokens: [`payments`], [`emission`], [`dividends`], [`grants`].
+//! - Paid work: [`escrow`], [`pricing`], [`quota`], [`purpose`], [`auction`], [`market`], [`content`], [`reputation`].
+//! - Membership: [`accounts`], [`topology`], [`validators`], [`staking`].
+//! - Control: [`governance`], [`freeze`], [`upgrades`].
+//! - Climate: [`carbon`], [`emergency`].
+//!
+//! Operations write to a state overlay. If an operation is rejected, the executor rolls back all of its writes, so an
+//! operation may fail at any point. Tokens that leave a balance must be added to another total; [`crate::invariants`]
+//! checks this for every block.
 
 pub mod accounts;
 pub mod auction;

@@ -1,4 +1,4 @@
-//! Certificates: votes of two thirds that are equal in every field.
+//! Quorum certificates: matching votes from two thirds of the validators.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,76 +9,76 @@ use crate::keys::{Signature, verify, verify_batch};
 use crate::signing::ChainContext;
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round};
 
-/// A validator's signature under the vote the certificate states.
+/// One validator's signature in a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct NodeSignature {
     pub node: NodeId,
-    /// Over [`Certificate::vote_of`] that node.
+    /// Signature over the vote that [`Certificate::vote_of`] returns for this node.
     pub signature: Signature,
 }
 
 /// Proof that a block is final.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Certificate {
-    /// First in level 1.
+    /// The voting phase. Always `First`, because only single-phase finality is implemented.
     pub phase: Phase,
     pub context: ChainContext,
-    /// Whose votes count.
+    /// The epoch of the signing validators.
     pub epoch: Epoch,
-    /// Counts resets.
+    /// The round, which increases with each chain restart.
     pub round: Round,
-    /// Position of the block.
+    /// Height of the block.
     pub height: Height,
     pub block: BlockId,
-    /// The block before it.
+    /// Id of the parent block.
     pub parent: BlockId,
-    /// Hash of the commitment after it.
+    /// Hash of the commitment after executing the block.
     pub commitment: Hash,
-    /// Nothing in level 1.
+    /// Reserved for two-phase finality, which is not implemented. Always `None`.
     pub lock: Option<Lock>,
-    /// In strictly ascending order of node.
+    /// The signatures, in strictly ascending order of node id.
     pub signatures: Vec<NodeSignature>,
 }
 
-/// Why a certificate proves nothing.
+/// The reason a certificate is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// Another chain, or another genesis.
+    /// The certificate is for another chain or genesis.
     #[error("certificate is for chain {found} (or another genesis), expected {expected}")]
     WrongChain {
-        /// Named by it.
+        /// The chain named in the certificate.
         found: ChainId,
         expected: ChainId,
     },
-    /// Too few votes.
-    #[error("certificate of height {height} has {votes} votes, {quorum} are needed")]
+    /// The certificate has fewer votes than the quorum.
+    #[error("certificate for height {height} has {votes} votes, {quorum} are needed")]
     TooFew {
-        /// Of the block.
+        /// Height of the block.
         height: Height,
-        /// Signatures it carries.
+        /// Number of signatures present.
         votes: usize,
-        /// Signatures it needs.
+        /// Number of signatures required.
         quorum: usize,
     },
-    /// Nodes not strictly ascending: a vote counted twice, or another encoding of the same certificate.
+    /// The signers are not in strictly ascending order, so a vote is duplicated or the encoding is not canonical.
     #[error("signatures of the certificate are not in strictly ascending order at node {0}")]
     Order(NodeId),
-    /// Not a validator of this epoch.
-    #[error("node {0} signed the certificate and is no validator of the epoch")]
-    Stranger(NodeId),
-    /// Does not verify.
+    /// A signer is not a validator in this epoch.
+    #[error("node {0} signed the certificate but is not a validator in its epoch")]
+    UnknownSigner(NodeId),
+    /// A signature is invalid.
     #[error("signature of node {0} in the certificate is not valid")]
     BadSignature(NodeId),
-    /// Votes that are to make one certificate differ.
-    #[error("votes of node {0} and of the first voter differ in more than the voter")]
+    /// The votes cannot form a certificate because they differ.
+    #[error("the vote of node {0} does not match the first vote")]
     Differ(NodeId),
 }
 
 impl Certificate {
-    /// Joins equal votes in any order; does not verify them.
+    /// Builds a certificate from matching votes, given in any order. Does not verify the signatures.
     ///
     /// # Errors
-    /// No votes, two of one validator, or votes that differ.
+    /// Fails if there are no votes, a validator appears twice, or the votes differ.
     pub fn assemble(votes: &[SignedVote]) -> Result<Self, CertificateError> {
         let Some(first) = votes.first().map(|signed| signed.vote) else {
             return Err(CertificateError::TooFew { height: Height(0), votes: 0, quorum: 1 });
@@ -106,7 +106,7 @@ impl Certificate {
         Ok(certificate)
     }
 
-    /// The vote this validator must have signed.
+    /// Reconstructs a validator's vote from the certificate, so that its signature can be verified.
     #[must_use]
     pub const fn vote_of(&self, validator: NodeId) -> Vote {
         Vote {
@@ -123,18 +123,18 @@ impl Certificate {
         }
     }
 
-    /// Checks chain, quorum and every signature against the validators of its epoch.
+    /// Checks the chain, the quorum and every signature against the epoch's validators.
     ///
     /// # Errors
-    /// The first thing that is wrong, naming the node.
+    /// Returns the first check that fails.
     pub fn verify(&self, validators: &ValidatorSet, context: &ChainContext) -> Result<(), CertificateError> {
         self.check_votes(validators, context, validators.quorum())
     }
 
-    /// As [`Self::verify`] for a certificate whose block somebody else vouches for: one vote is enough.
+    /// Like [`Self::verify`], but one vote is enough. Use it when the block is trusted by other means.
     ///
     /// # Errors
-    /// The first thing that is wrong, naming the node.
+    /// Returns the first check that fails.
     pub fn check_signatures(&self, validators: &ValidatorSet, context: &ChainContext) -> Result<(), CertificateError> {
         self.check_votes(validators, context, 1)
     }
@@ -155,7 +155,7 @@ impl Certificate {
         self.check_order()?;
         let mut checks = Vec::with_capacity(votes);
         for NodeSignature { node, signature } in &self.signatures {
-            let validator = validators.get(*node).ok_or(CertificateError::Stranger(*node))?;
+            let validator = validators.get(*node).ok_or(CertificateError::UnknownSigner(*node))?;
             checks.push((*node, validator.key, self.vote_of(*node).signing_hash(), *signature));
         }
         let batch: Vec<_> =

@@ -1,4 +1,4 @@
-//! Two statements of which a validator may sign one only.
+//! Equivocation: a validator signing two conflicting messages.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,50 +9,51 @@ use crate::keys::PublicKey;
 use crate::signing::ChainContext;
 use crate::types::{Epoch, Height, NodeId, Round};
 
-/// In what part a validator signs.
+/// The kind of message that a validator signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
-pub enum SigningPart {
-    /// Its vote of this phase.
+pub enum SignedMessageKind {
+    /// A vote in the given phase.
     Vote(Phase),
-    /// The header it proposes as the leader of this term of Raft.
+    /// A header proposed as Raft leader.
     Header {
-        /// The term.
+        /// The Raft term.
         term: u64,
     },
 }
 
-/// Where a validator may sign one statement only: any others there are one offence with the first, whatever they say.
+/// The position of a signed message in the protocol: signer, epoch, round, height and kind of message. A validator may
+/// sign only one message per signing slot. Any number of conflicting messages in one slot is a single offence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
-pub struct SigningPlace {
-    /// Who signs.
+pub struct SigningSlot {
+    /// The signer.
     pub validator: NodeId,
-    /// The validator set it signs in.
+    /// The epoch of the signer's validator set.
     pub epoch: Epoch,
-    /// Counts resets.
+    /// The round, which increases with each chain restart.
     pub round: Round,
-    /// Position of the block.
+    /// Height of the block.
     pub height: Height,
-    /// As what it signs.
-    pub part: SigningPart,
+    /// The kind of message.
+    pub part: SignedMessageKind,
 }
 
-impl SigningPlace {
-    /// That of a vote.
+impl SigningSlot {
+    /// Returns the signing slot of a vote.
     #[must_use]
     pub const fn of_vote(vote: &Vote) -> Self {
         let Vote { validator, epoch, round, height, phase, .. } = *vote;
-        Self { validator, epoch, round, height, part: SigningPart::Vote(phase) }
+        Self { validator, epoch, round, height, part: SignedMessageKind::Vote(phase) }
     }
 
-    /// That of a header.
+    /// Returns the signing slot of a header.
     #[must_use]
     pub const fn of_header(header: &Header) -> Self {
         let Header { proposer, epoch, round, height, term, .. } = *header;
-        Self { validator: proposer, epoch, round, height, part: SigningPart::Header { term } }
+        Self { validator: proposer, epoch, round, height, part: SignedMessageKind::Header { term } }
     }
 }
 
-/// Two different statements of one validator for one place, or what somebody takes for such.
+/// Unverified evidence that a validator signed two different messages in one signing slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Equivocation {
@@ -63,25 +64,25 @@ pub enum Equivocation {
 }
 
 impl Equivocation {
-    /// The places of the two: one and the same, if it is an offence.
+    /// Returns the signing slots of both messages. They are equal if the evidence is valid.
     #[must_use]
-    pub const fn places(&self) -> [SigningPlace; 2] {
+    pub const fn places(&self) -> [SigningSlot; 2] {
         match self {
-            Self::Votes { first, second } => [SigningPlace::of_vote(&first.vote), SigningPlace::of_vote(&second.vote)],
+            Self::Votes { first, second } => [SigningSlot::of_vote(&first.vote), SigningSlot::of_vote(&second.vote)],
             Self::Headers { first, second } => {
-                [SigningPlace::of_header(&first.header), SigningPlace::of_header(&second.header)]
+                [SigningSlot::of_header(&first.header), SigningSlot::of_header(&second.header)]
             }
         }
     }
 
-    /// The place of the first.
+    /// Returns the signing slot of the first message.
     #[must_use]
-    pub const fn place(&self) -> SigningPlace {
+    pub const fn place(&self) -> SigningSlot {
         let [first, _] = self.places();
         first
     }
 
-    /// Whether this key signed both for this chain.
+    /// Returns whether `key` signed both messages for this chain.
     #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
         match self {

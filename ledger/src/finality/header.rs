@@ -1,4 +1,4 @@
-//! Headers: what validators vote on.
+//! Block headers.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,58 +9,59 @@ use crate::keys::{PublicKey, Signature, verify};
 use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{BlockId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 
-/// What validators vote on.
+/// A block header, which validators vote on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Header {
     pub chain: ChainId,
-    /// The validator set that certifies it.
+    /// The block's epoch. It determines which validators certify the block.
     pub epoch: Epoch,
-    /// Counts resets.
+    /// The round, which increases with each chain restart.
     pub round: Round,
     pub height: Height,
-    /// The block before it; the genesis hash for height 1.
+    /// Id of the parent block, or the genesis hash at height 1.
     pub parent: BlockId,
     /// Merkle root of the encoded transactions, see [`Block::transactions_root`](crate::block::Block::transactions_root).
     pub tx_root: Hash,
-    /// State root after the parent: what this block is executed on.
+    /// State root after the parent block. This block executes on that state.
     pub parent_state_root: Hash,
-    /// Hash of the validator set of the next block.
+    /// Hash of the validator set that will certify the next block.
     pub next_validators_hash: Hash,
     /// Block time, later than the parent's.
     pub time: TimeMs,
-    /// Raft term of the leader that proposed it.
+    /// Raft term in which the block was proposed.
     pub term: u64,
-    /// Who proposed it.
+    /// The validator that proposed the block.
     pub proposer: NodeId,
-    /// Reserved for level 2 finality: the hash of a reset certificate. A block that has one is refused.
+    /// Hash of a reset certificate. Reserved for two-phase finality, which is not implemented. A block that sets this
+    /// field is rejected.
     pub reset: Option<Hash>,
 }
 
 impl Header {
-    /// The block's name.
+    /// Returns the block id.
     #[must_use]
     pub fn id(&self) -> BlockId {
         Hash::derive("mesh30k block id v1", &[&encode(self)])
     }
 
-    /// What the proposer signs.
+    /// Returns the hash that the proposer signs.
     #[must_use]
     pub fn signing_hash(&self, context: &ChainContext) -> Hash {
         signing_hash(Domain::Header, context, &encode(self))
     }
 }
 
-/// A header with its proposer's signature: what a block carries without its body.
+/// A header with its proposer's signature, without the transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedHeader {
-    /// What is signed.
+    /// The signed header.
     pub header: Header,
-    /// By the validator key of the proposer.
+    /// Signature by the proposer's validator key.
     pub signature: Signature,
 }
 
 impl SignedHeader {
-    /// Whether this key signed it for this chain.
+    /// Returns whether `key` signed the header for this chain.
     #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
         verify(key, self.header.signing_hash(context).as_bytes(), &self.signature)

@@ -8,18 +8,18 @@ use crate::codec::encode;
 use crate::keys::PublicKey;
 use crate::types::{AccountId, Hash, NodeId};
 
-/// One seat.
+/// A member of a validator set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Validator {
-    /// The node that holds it.
+    /// The validator's node.
     pub node: NodeId,
-    /// The key its headers and votes are signed with; used for nothing else.
+    /// The key for signing headers and votes. It is used for nothing else.
     pub key: PublicKey,
-    /// Where its share of the fees goes.
+    /// The account that receives the validator's share of the fees.
     pub account: AccountId,
 }
 
-/// The validators of an epoch in ascending order of node.
+/// The validators of an epoch, in ascending order of node id.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
@@ -27,31 +27,31 @@ pub struct Validator {
 pub struct ValidatorSet(pub Vec<Validator>);
 
 impl ValidatorSet {
-    /// Votes that make a certificate: two thirds, rounded up.
+    /// Returns the number of votes needed for a certificate: two thirds, rounded up.
     #[must_use]
     pub fn quorum(&self) -> usize {
         self.0.len().saturating_mul(2).div_ceil(3)
     }
 
-    /// Validators.
+    /// Returns the number of validators.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The seat of a node.
+    /// Looks up a validator by node id.
     #[must_use]
     pub fn get(&self, node: NodeId) -> Option<&Validator> {
         self.0.iter().find(|validator| validator.node == node)
     }
 
-    /// Whether nodes are strictly ascending and keys are distinct, as every set on a ledger must be.
+    /// Returns whether node ids are strictly ascending and keys are distinct, as the ledger requires.
     #[must_use]
     pub fn is_well_formed(&self) -> bool {
         let ascending = self.0.iter().zip(self.0.iter().skip(1)).all(|(a, b)| a.node < b.node);
@@ -59,7 +59,7 @@ impl ValidatorSet {
         ascending && keys.len() == self.0.len()
     }
 
-    /// Names the set in headers.
+    /// Returns the hash that identifies the set in headers.
     #[must_use]
     pub fn hash(&self) -> Hash {
         Hash::derive("mesh30k validator set v1", &[&encode(self)])

@@ -1,4 +1,4 @@
-//! Votes.
+//! Finality votes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,7 +9,7 @@ use crate::keys::{PublicKey, SecretKey, Signature, verify};
 use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{BlockId, Epoch, Hash, Height, NodeId, Round};
 
-/// Which of the two votes of level 2 it is; level 1 has only the first, and it decides.
+/// The voting phase. Only the first is used. The second is reserved for two-phase finality, which is not implemented.
 #[derive(
     Debug,
     Clone,
@@ -27,13 +27,13 @@ use crate::types::{BlockId, Epoch, Hash, Height, NodeId, Round};
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// "I executed this block and came to this."
+    /// The validator executed the block and votes for its result.
     First,
-    /// "I saw a certificate of first votes" (level 2).
+    /// The validator saw a certificate of first-phase votes. Reserved for two-phase finality.
     Second,
 }
 
-/// The highest first-vote certificate a voter has seen (level 2).
+/// The highest first-phase certificate that a validator has seen. Reserved for two-phase finality.
 #[derive(
     Debug,
     Clone,
@@ -50,13 +50,13 @@ pub enum Phase {
     JsonSchema,
 )]
 pub struct Lock {
-    /// Its round.
+    /// The certificate's round.
     pub round: Round,
-    /// Its height.
+    /// The certificate's height.
     pub height: Height,
 }
 
-/// One validator's word on one block.
+/// One validator's vote on a block and its execution result.
 #[derive(
     Debug,
     Clone,
@@ -74,35 +74,35 @@ pub struct Lock {
 )]
 #[schemars(rename = "FinalityVote")]
 pub struct Vote {
-    /// First or second.
+    /// The voting phase.
     pub phase: Phase,
-    /// The chain it is meant for.
+    /// The chain that the vote is for.
     pub context: ChainContext,
-    /// The validator set it counts in.
+    /// The epoch of the voter's validator set.
     pub epoch: Epoch,
-    /// Counts resets.
+    /// The round, which increases with each chain restart.
     pub round: Round,
-    /// Position of the block.
+    /// Height of the block.
     pub height: Height,
     pub block: BlockId,
-    /// The block before it.
+    /// Id of the parent block.
     pub parent: BlockId,
-    /// Hash of the [`super::Commitment`] after it.
+    /// Hash of the [`super::Commitment`] after executing the block.
     pub commitment: Hash,
-    /// Nothing in level 1.
+    /// Reserved for two-phase finality, which is not implemented. Always `None`.
     pub lock: Option<Lock>,
-    /// Who votes.
+    /// The voting validator.
     pub validator: NodeId,
 }
 
 impl Vote {
-    /// What is signed.
+    /// Returns the hash that the validator signs.
     #[must_use]
     pub fn signing_hash(&self) -> Hash {
         signing_hash(Domain::Vote, &self.context, &encode(self))
     }
 
-    /// Signs it. Callers record it in the sign-log first.
+    /// Signs the vote. The caller must record it in the sign log first.
     #[must_use]
     pub fn sign(self, key: &SecretKey) -> SignedVote {
         SignedVote { vote: self, signature: key.sign(self.signing_hash().as_bytes()) }
@@ -112,14 +112,14 @@ impl Vote {
 /// A vote with its signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedVote {
-    /// What is said.
+    /// The signed vote.
     pub vote: Vote,
-    /// By the validator's key.
+    /// Signature by the validator key.
     pub signature: Signature,
 }
 
 impl SignedVote {
-    /// Whether this key signed it.
+    /// Returns whether `key` signed the vote.
     #[must_use]
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
         verify(key, self.vote.signing_hash().as_bytes(), &self.signature)

@@ -1,56 +1,57 @@
-//! What the ledger itself pays an account: what it had, and what is coming.
+//! Queries for an account's paid and pending automatic rewards.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, State, account, earnings, jail, period, sitting, tip};
+use super::{Answer, State, account, earnings, jail, period, reward_interval, tip};
 use crate::features::emission::{EarningsRecord, PeriodRecord};
 use crate::features::grants::GrantRecord;
 use crate::state::read;
 use crate::types::{AccountId, PERIOD_MS, TimeMs, Uftns, period_of};
 
-/// What an account is paid for what nobody has to attest.
+/// An account's automatic rewards for validating and hosting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OwnPay {
-    /// What it was paid so far; nothing when it never was.
+pub struct AutomaticRewards {
+    /// Rewards paid so far, or `None` if there were none.
     pub paid: Option<EarningsRecord>,
-    /// Until when a proven offence locks it out, or did: it is paid for no time that touches that.
+    /// End of the account's current or last jail term. The account earns nothing for a reward interval that overlaps
+    /// the term.
     pub locked_until: Option<TimeMs>,
-    /// For the seat it holds; nothing without one.
-    pub seat: Option<SeatPay>,
-    /// For work that it was not paid for yet, period by period.
-    pub work: Vec<WorkPay>,
+    /// The pending validator reward, or `None` if the account is not a validator.
+    pub seat: Option<ValidatorReward>,
+    /// Pending hosting rewards, per period.
+    pub work: Vec<HostingReward>,
 }
 
-/// What a seat brings with the first block of the next period.
+/// A pending validator reward, paid by the first block of the next period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct SeatPay {
-    /// From when on it was not paid yet.
+pub struct ValidatorReward {
+    /// Start of the unpaid interval.
     pub since: TimeMs,
-    /// So much up to the last block.
+    /// The reward accrued up to the last block.
     pub amount: Uftns,
 }
 
-/// What work of one period brings with whatever touches the account after it.
+/// A pending hosting reward. It is paid when a block modifies the account after the period has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct WorkPay {
-    /// Which period: block time / [`PERIOD_MS`].
+pub struct HostingReward {
+    /// The period: block time / [`PERIOD_MS`].
     pub period: u64,
-    /// Whether it is over, so that the amount stands.
+    /// Whether the period has ended, so that the amount no longer changes.
     pub is_over: bool,
-    /// What the work weighs.
+    /// The reward weight of the work.
     pub weight: Uftns,
-    /// What it brings, of a running period as things stand.
+    /// The reward. For the current period, an estimate.
     pub amount: Uftns,
-    /// What it follows from; nothing when it is forgotten and pays no more.
+    /// The inputs for the period's reward calculation, or `None` if its rewards have expired.
     pub of: Option<PeriodRecord>,
 }
 
-/// What the ledger itself paid an account and will pay it.
+/// Returns an account's paid and pending automatic rewards.
 ///
 /// # Errors
-/// State that cannot be read.
-pub fn own_pay(state: State<'_>, id: &AccountId) -> Answer<OwnPay> {
+/// Fails if the state cannot be read.
+pub fn own_pay(state: State<'_>, id: &AccountId) -> Answer<AutomaticRewards> {
     let now = tip(state)?.time;
     let locked_until = jail(state, id)?.map(|record| record.until);
     let is_free = |since: TimeMs| locked_until.is_none_or(|until| until <= since);
@@ -59,22 +60,28 @@ pub fn own_pay(state: State<'_>, id: &AccountId) -> Answer<OwnPay> {
         let of = period(state, work.period)?;
         let amount = of.map_or(Uftns::ZERO, |of| of.hosting_pay(work.weight));
         let amount = unless_locked(TimeMs(work.period.saturating_mul(PERIOD_MS)), amount);
-        Ok(WorkPay { period: work.period, is_over: work.period < period_of(now), weight: work.weight, amount, of })
+        Ok(HostingReward {
+            period: work.period,
+            is_over: work.period < period_of(now),
+            weight: work.weight,
+            amount,
+            of,
+        })
     });
     let work = work.collect::<Answer<_>>()?;
-    let sitting = sitting(state)?;
-    let seats = sitting.accounts.iter().filter(|holder| *holder == id).count() as u64;
+    let reward_interval = reward_interval(state)?;
+    let seats = reward_interval.accounts.iter().filter(|holder| *holder == id).count() as u64;
     let running = period(state, period_of(now))?.unwrap_or_default();
-    let each = running.seat_pay(now.since_ms(sitting.since), sitting.accounts.len());
-    let amount = unless_locked(sitting.since, Uftns(each.0.saturating_mul(seats)));
-    let seat = (seats > 0).then_some(SeatPay { since: sitting.since, amount });
-    Ok(OwnPay { paid: earnings(state, id)?, locked_until, seat, work })
+    let each = running.validator_reward(now.since_ms(reward_interval.since), reward_interval.accounts.len());
+    let amount = unless_locked(reward_interval.since, Uftns(each.0.saturating_mul(seats)));
+    let seat = (seats > 0).then_some(ValidatorReward { since: reward_interval.since, amount });
+    Ok(AutomaticRewards { paid: earnings(state, id)?, locked_until, seat, work })
 }
 
-/// What is left of an account's starter grant.
+/// Returns the remaining amount of an account's starter grant.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn grant(state: State<'_>, account: &AccountId) -> Answer<Uftns> {
     let record: Option<GrantRecord> = read(state, &GrantRecord::key(account))?;
     Ok(record.unwrap_or_default().left)

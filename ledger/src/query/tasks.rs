@@ -1,4 +1,4 @@
-//! What decides the turn of a task, and what has to be set aside for it.
+//! Queries for a task's scheduling priority and required reserve.
 
 use super::{Answer, State, account, content, emergency, escrow, parameters, purpose, regions, tip};
 use crate::features::pricing::{ChargeTerms, Reserve};
@@ -6,10 +6,11 @@ use crate::features::purpose::{Purpose, SchedulingPriority};
 use crate::features::topology::NodeRecord;
 use crate::types::{AccountId, EscrowId, Hash, Uftns};
 
-/// What decides the turn of a task's parts on a host. A task that declared nothing counts as general research.
+/// Returns the inputs for a task's scheduling priority on a host. A task without a declared purpose counts as general
+/// research.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn standing(state: State<'_>, task: &EscrowId, host: &NodeRecord) -> Answer<SchedulingPriority> {
     let purpose = purpose(state, task)?.map_or(Purpose::GeneralResearch, |record| record.in_force);
     let opener = escrow(state, task)?.map(|escrow| account(state, &escrow.opener)).transpose()?.flatten();
@@ -27,10 +28,10 @@ pub fn standing(state: State<'_>, task: &EscrowId, host: &NodeRecord) -> Answer<
     })
 }
 
-/// What an account has to set aside for each part of a task that runs this module and pays at most `price` for it.
+/// Returns the required reserve per part for a task that runs `module`. `price` is the maximum price per part.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn needed_reserve(state: State<'_>, requester: &AccountId, price: Uftns, module: &Hash) -> Answer<Reserve> {
     let (parameters, regions) = (parameters(state)?, regions(state)?);
     let attested = account(state, requester)?.and_then(|account| account.attested_region());

@@ -1,4 +1,5 @@
-//! Lists of what is bid on, claimed and contributed. Each is bounded, and says when it was cut.
+//! Bounded list queries for auctions, claims, contributions, content and savings. Filtered lists report whether they
+//! were truncated.
 
 use super::{Answer, State, list, named};
 use crate::features::auction::AuctionRecord;
@@ -12,103 +13,108 @@ use crate::state::{StateError, decode_record, read};
 use crate::types::{AccountId, EscrowId, Hash};
 use borsh::{BorshDeserialize, BorshSerialize};
 
-/// Records one filtered list looks at, at most.
-const LOOKED_AT_MAX: usize = 100_000;
-/// Of those, so many at a time.
-const STRETCH: usize = 1_024;
+/// Maximum number of records scanned by one filtered query.
+const MAX_SCANNED: usize = 100_000;
+/// Number of records read per scan.
+const SCAN_BATCH: usize = 1_024;
 
-/// What of a list was found.
+/// The result of a filtered list query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found<T> {
-    /// In order of name.
+pub struct FilteredList<T> {
+    /// The matching records, ordered by id.
     pub rows: Vec<(Hash, T)>,
-    /// Whether there may be more: a limit was reached.
-    pub is_cut: bool,
+    /// Whether the query stopped at a limit. If so, more matches may exist.
+    pub is_truncated: bool,
 }
 
-/// Up to `limit` records under a prefix that are wanted, each with the hash that follows the prefix in its key.
+/// Returns up to `limit` matching records under a prefix, as `(id, record)` pairs. The id is the hash after the prefix
+/// in the key.
 fn wanted<T: BorshDeserialize + BorshSerialize>(
     state: State<'_>,
     prefix: &[u8],
     limit: usize,
     mut is_wanted: impl FnMut(&T) -> bool,
-) -> Answer<Found<T>> {
+) -> Answer<FilteredList<T>> {
     let corrupt =
-        |key: &[u8]| StateError::Corrupt { key: hex::encode(key), reason: "its key has no name in it".into() };
-    let (mut rows, mut from, mut looked_at) = (Vec::new(), Vec::new(), 0_usize);
-    while looked_at < LOOKED_AT_MAX {
-        let stretch = state.scan(prefix, &from, STRETCH)?;
-        for (key, value) in &stretch {
+        |key: &[u8]| StateError::Corrupt { key: hex::encode(key), reason: "the key contains no valid id".into() };
+    let (mut rows, mut from, mut scanned) = (Vec::new(), Vec::new(), 0_usize);
+    while scanned < MAX_SCANNED {
+        let batch = state.scan(prefix, &from, SCAN_BATCH)?;
+        for (key, value) in &batch {
             let record = decode_record(key, value)?;
             if !is_wanted(&record) {
                 continue;
             }
             if rows.len() >= limit {
-                return Ok(Found { rows, is_cut: true });
+                return Ok(FilteredList { rows, is_truncated: true });
             }
             let name = key.strip_prefix(prefix).and_then(|rest| rest.first_chunk()).ok_or_else(|| corrupt(key))?;
             rows.push((Hash(*name), record));
         }
-        looked_at = looked_at.saturating_add(stretch.len());
-        let Some((last, _)) = stretch.last().filter(|_| stretch.len() == STRETCH) else {
-            return Ok(Found { rows, is_cut: false });
+        scanned = scanned.saturating_add(batch.len());
+        let Some((last, _)) = batch.last().filter(|_| batch.len() == SCAN_BATCH) else {
+            return Ok(FilteredList { rows, is_truncated: false });
         };
-        // The next key there can be.
+        // Continue at the smallest key after `last`.
         from.clone_from(last);
         from.push(0);
     }
-    Ok(Found { rows, is_cut: true })
+    Ok(FilteredList { rows, is_truncated: true })
 }
 
-/// Up to `limit` auctions in order of name, beginning with `from`.
+/// Returns up to `limit` auctions ordered by id, starting at `from`.
 ///
 /// # Errors
-/// State that cannot be read (so for every function here).
+/// Fails if the state cannot be read, as does every function in this module.
 pub fn auctions(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, AuctionRecord)>> {
     named(state, AuctionRecord::PREFIX, &AuctionRecord::key(from), limit)
 }
 
-/// Every claim on a part of an escrow, in order of part.
+/// Returns all claims on an escrow, ordered by part.
 #[allow(clippy::missing_errors_doc)]
 pub fn claims_of(state: State<'_>, escrow: &EscrowId) -> Answer<Vec<ClaimRecord>> {
     list(state, &ClaimRecord::keys_of(escrow), &[], usize::try_from(MAX_PARTS).unwrap_or(usize::MAX))
 }
 
-/// Up to `limit` claims that are still to be decided, each with its escrow.
+/// Returns up to `limit` undecided claims, each with its escrow id.
 #[allow(clippy::missing_errors_doc)]
-pub fn open_claims(state: State<'_>, limit: usize) -> Answer<Found<ClaimRecord>> {
+pub fn open_claims(state: State<'_>, limit: usize) -> Answer<FilteredList<ClaimRecord>> {
     wanted(state, ClaimRecord::PREFIX, limit, ClaimRecord::is_open)
 }
 
-/// Up to `limit` contributions of an account, or of all, each with its evidence.
+/// Returns up to `limit` contributions of one account or of all accounts, each with its evidence hash.
 #[allow(clippy::missing_errors_doc)]
-pub fn contributions(state: State<'_>, of: Option<&AccountId>, limit: usize) -> Answer<Found<ContributionRecord>> {
+pub fn contributions(
+    state: State<'_>,
+    of: Option<&AccountId>,
+    limit: usize,
+) -> Answer<FilteredList<ContributionRecord>> {
     wanted(state, ContributionRecord::PREFIX, limit, |record: &ContributionRecord| {
         of.is_none_or(|account| record.account == *account)
     })
 }
 
-/// Up to `limit` contents that an account owns a share of.
+/// Returns up to `limit` content items in which an account owns a share.
 #[allow(clippy::missing_errors_doc)]
-pub fn contents_of(state: State<'_>, owner: &AccountId, limit: usize) -> Answer<Found<ContentRecord>> {
+pub fn contents_of(state: State<'_>, owner: &AccountId, limit: usize) -> Answer<FilteredList<ContentRecord>> {
     wanted(state, ContentRecord::PREFIX, limit, |record: &ContentRecord| {
         record.owners.iter().any(|share| share.owner == *owner)
     })
 }
 
-/// What the period that ran when a contribution was last paid has paid.
+/// Returns the emission totals of the last period with a paid contribution.
 #[allow(clippy::missing_errors_doc)]
 pub fn emission(state: State<'_>) -> Answer<EmissionRecord> {
     Ok(read(state, EmissionRecord::KEY)?.unwrap_or_default())
 }
 
-/// Up to `limit` claimed savings, each with its evidence.
+/// Returns up to `limit` claimed savings, each with its evidence hash.
 #[allow(clippy::missing_errors_doc)]
-pub fn savings(state: State<'_>, limit: usize) -> Answer<Found<SavingRecord>> {
+pub fn savings(state: State<'_>, limit: usize) -> Answer<FilteredList<SavingRecord>> {
     wanted(state, SavingRecord::PREFIX, limit, |_: &SavingRecord| true)
 }
 
-/// Everything that emergencies took and have not given back, each with the task it was taken for.
+/// Returns all outstanding emergency quota draws, each with its task's escrow id.
 #[allow(clippy::missing_errors_doc)]
 pub fn quota_draws_by_task(state: State<'_>) -> Answer<Vec<(EscrowId, QuotaDraw)>> {
     named(state, QuotaDraw::PREFIX, &[], MAX_DRAWS)

@@ -1,4 +1,4 @@
-//! Accounts.
+//! The account record.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,54 +7,55 @@ use crate::key_policy::KeyPolicy;
 use crate::records::Holding;
 use crate::types::{Height, Region, Uftns};
 
-/// What an account owns and who signs for it.
+/// An account's funds, keys and bookkeeping.
 #[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Account {
-    /// Known once the account has signed, or from genesis.
+    /// The key policy. `None` until the account's first transaction, unless the genesis sets it.
     pub policy: Option<KeyPolicy>,
     /// Free balance.
     pub balance: Uftns,
-    /// Bonded.
+    /// Total stake, including stake that is unbonding.
     pub stake: Uftns,
-    /// The number its next transaction must carry.
+    /// The nonce of the account's next transaction.
     pub nonce: u64,
-    /// Where it says it is.
+    /// The declared region.
     pub region: Option<Region>,
-    /// Whether that was attested; only then does it bring a discount.
+    /// Whether the region is attested. Only an attested region gives a discount.
     pub region_attested: bool,
-    /// The block that last changed its voting weight.
+    /// Height of the block that last changed the voting weight.
     pub weight_since: Height,
-    /// Earlier weights back to the oldest open vote, ascending.
-    pub checkpoints: Vec<Checkpoint>,
-    /// Its lowest points, which dividends are paid for.
+    /// History of voting weights, in ascending order of height. It reaches back to the oldest open proposal.
+    pub checkpoints: Vec<WeightHistoryEntry>,
+    /// Minimum holdings in the quarter, which determine dividends.
     pub holding: Holding,
-    /// Work that it was not paid the emission for yet: of the running period, or of the last one in which anything touched it.
-    pub hosted: Vec<Hosted>,
+    /// Hosting work whose reward is still unpaid. It dates from the period of the account's last modification.
+    pub hosted: Vec<HostedWork>,
 }
 
-/// A voting weight that held from a block until the next checkpoint.
+/// A voting-weight history entry, valid from its block until the next entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
-pub struct Checkpoint {
-    /// The block that brought it.
+pub struct WeightHistoryEntry {
+    /// Height from which this weight applies.
     pub since: Height,
-    /// Free and staked balance.
+    /// Free balance plus stake.
     pub weight: Uftns,
 }
 
 impl Account {
-    /// Where it is, as far as that was attested.
+    /// Returns the region if it is attested.
     #[must_use]
     pub fn attested_region(&self) -> Option<Region> {
         self.region.filter(|_| self.region_attested)
     }
 
-    /// Free and staked balance.
+    /// Returns the voting weight: free balance plus stake.
     #[must_use]
     pub const fn weight(&self) -> Uftns {
         Uftns(self.balance.0.saturating_add(self.stake.0))
     }
 
-    /// The weight at the end of a block; only meaningful back to the oldest open vote.
+    /// Returns the voting weight at the end of a block. The result is accurate only for heights since the oldest open
+    /// proposal's snapshot.
     #[must_use]
     pub fn weight_at(&self, height: Height) -> Uftns {
         if self.weight_since <= height {
@@ -64,7 +65,8 @@ impl Account {
         checkpoint.map_or(Uftns::ZERO, |checkpoint| checkpoint.weight)
     }
 
-    /// Keeps the weight it had before a change at `height`, if an open vote looks at it, and drops what no vote looks at.
+    /// Updates the voting-weight history. Call it before changing the weight at `height`. Saves the previous weight if
+    /// an open proposal needs it, and prunes obsolete entries.
     pub(crate) fn checkpoint(&mut self, height: Height, oldest: Option<Height>, newest: Option<Height>) {
         if self.weight_since == height {
             return;
@@ -75,7 +77,7 @@ impl Account {
             return;
         };
         if self.weight_since <= newest {
-            self.checkpoints.push(Checkpoint { since: self.weight_since, weight: self.weight() });
+            self.checkpoints.push(WeightHistoryEntry { since: self.weight_since, weight: self.weight() });
         }
         let useful = self.checkpoints.iter().rposition(|checkpoint| checkpoint.since <= oldest).unwrap_or(0);
         self.checkpoints.drain(..useful);
@@ -83,11 +85,11 @@ impl Account {
     }
 }
 
-/// An account's work of one period that it was not paid for yet.
+/// An account's hosting work in one period, not yet rewarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
-pub struct Hosted {
-    /// Which: block time / [`PERIOD_MS`](crate::types::PERIOD_MS).
+pub struct HostedWork {
+    /// The period: block time / [`PERIOD_MS`](crate::types::PERIOD_MS).
     pub period: u64,
-    /// What the parts it was paid for weigh.
+    /// Total reward weight of the task parts hosted in the period.
     pub weight: Uftns,
 }

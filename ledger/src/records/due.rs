@@ -1,38 +1,38 @@
-//! What falls due at a block time.
+//! The due queue: actions scheduled for a block time.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
 use crate::types::{AccountId, EscrowId, Hash, ProposalId, Scope};
 
-/// An entry of the due queue.
+/// A scheduled action in the due queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Due {
-    /// A vote ends and is counted.
+    /// End the voting on a proposal and tally it.
     VotingEnds(ProposalId),
-    /// A passed proposal is carried out.
+    /// Execute a passed proposal.
     Execute(ProposalId),
-    /// What was not released goes back.
+    /// Refund an escrow's unreleased funds.
     EscrowDeadline(EscrowId),
-    /// A freeze ends.
+    /// Lift an expired freeze.
     FreezeEnds(Scope),
-    /// A scheduled payment is made.
+    /// Make a scheduled payment.
     Payment(Hash),
-    /// Bonded money comes free.
+    /// Release unbonded stake.
     Unbonding(AccountId),
-    /// The window or the ruling of a claim ends.
+    /// End a claim's challenge period or ruling period.
     ClaimEnds(EscrowId, u32),
-    /// The panel of a dispute is drawn.
+    /// Select the panel for a dispute.
     DrawPanel(EscrowId, u32),
-    /// An auction ends.
+    /// Close an auction.
     AuctionEnds(Hash),
-    /// A quarter ends and its dividend is set aside.
+    /// End the quarter and reserve its dividend.
     QuarterEnds,
-    /// Lent quota goes back.
+    /// Return lent quota.
     QuotaLoanEnds(Hash),
-    /// What an emergency took for a task goes back, unless it goes on.
+    /// End a task's emergency quota draw, unless the emergency continues.
     QuotaDrawEnds(EscrowId),
-    /// A listing takes no more orders.
+    /// Close a listing to new orders.
     ListingEnds(Hash),
 }

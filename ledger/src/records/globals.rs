@@ -7,81 +7,81 @@ use serde::{Deserialize, Serialize};
 use crate::records::Quarter;
 use crate::types::{AgentId, Height, NodeId, ProposalId, SectorId, TimeMs, Uftns};
 
-/// Chain-wide figures.
+/// Chain-wide totals and counters.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Globals {
-    /// Money.
+    /// Token totals.
     pub totals: Totals,
-    /// Sequence numbers.
+    /// Id counters.
     pub counters: Counters,
-    /// Votes that are open, oldest first.
+    /// Proposals that are open for voting, oldest first.
     pub open_votes: Vec<OpenVote>,
-    /// Since when everything is frozen, if it is.
+    /// Start of the current global freeze, if there is one.
     pub frozen_since: Option<TimeMs>,
-    /// How long everything was frozen in all freezes that ended.
+    /// Total duration of all past global freezes, in ms.
     pub frozen_ms: u64,
-    /// What all accounts hold at their lowest in the running quarter.
+    /// Sum of all accounts' minimum holdings in the current quarter.
     pub quarter: Quarter,
 }
 
-/// Money by where it is. Balances + stakes + escrows + deposits + dividends + pools = minted - burned.
+/// Token totals by category. Invariant: balances + stakes + escrows + deposits + dividends + pools = minted - burned.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct Totals {
-    /// Ever created.
+    /// Total ever minted.
     pub minted: Uftns,
-    /// Ever destroyed (half of each fee).
+    /// Total ever burned, for example half of each fee.
     pub burned: Uftns,
-    /// No path mints above it.
+    /// Maximum total amount of FTNS that can be minted.
     pub supply_cap: Uftns,
-    /// Free balances.
+    /// Sum of free balances.
     pub balances: Uftns,
-    /// Bonded.
+    /// Sum of stakes.
     pub stakes: Uftns,
-    /// Locked for tasks.
+    /// Funds locked in escrows and other records, such as schedules and grants.
     pub escrows: Uftns,
-    /// Held for proposals.
+    /// Deposits of open proposals.
     pub deposits: Uftns,
-    /// Owed to the holders of quarters that ended.
+    /// Uncollected dividends of past quarters.
     pub dividends: Uftns,
-    /// Filled by carbon charges and what is withheld for credits owed, pays green discounts.
+    /// The pool that receives carbon charges and withheld payouts, and pays green discounts.
     pub carbon_pool: Uftns,
-    /// Filled by premiums, pays access discounts.
+    /// The fund that receives premiums and pays regional access discounts.
     pub access_fund: Uftns,
-    /// Remainders and forfeited deposits.
+    /// The treasury, which receives rounding remainders and forfeited deposits.
     pub treasury: Uftns,
 }
 
-/// The next of each sequence.
+/// The next id of each sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Counters {
-    /// Next node.
+    /// The next node id.
     pub next_node: NodeId,
-    /// Next agent.
+    /// The next agent id.
     pub next_agent: AgentId,
-    /// Next proposal.
+    /// The next proposal id.
     pub next_proposal: ProposalId,
-    /// Sectors so far.
+    /// The next sector id, which equals the number of sectors.
     pub next_sector: SectorId,
 }
 
-/// A vote that is open and the block whose balances it counts.
+/// An open proposal and the height of its voting-weight snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct OpenVote {
     pub proposal: ProposalId,
-    /// The block it was opened in.
+    /// Height of the block that opened the proposal. Balances at this height determine voting weight.
     pub snapshot: Height,
 }
 
 impl Globals {
-    /// How long everything has been frozen by this time, the present freeze included.
+    /// Returns the cumulative global freeze time up to `now`, including a current freeze.
     #[must_use]
     pub fn frozen_ms_at(&self, now: TimeMs) -> u64 {
         self.frozen_ms.saturating_add(self.frozen_since.map_or(0, |since| now.since_ms(since)))
     }
 
-    /// The first and the last block whose balances an open vote counts.
+    /// Returns the lowest and highest snapshot heights of the open proposals.
     #[must_use]
     pub fn snapshots(&self) -> (Option<Height>, Option<Height>) {
         let heights = self.open_votes.iter().map(|open| open.snapshot);
@@ -90,7 +90,7 @@ impl Globals {
 }
 
 impl Totals {
-    /// Where all money is, summed up.
+    /// Returns the sum of all categories.
     #[must_use]
     pub fn held(&self) -> u128 {
         let set_aside = [self.escrows, self.deposits, self.dividends];
@@ -99,7 +99,7 @@ impl Totals {
         parts.fold(0_u128, |sum, part| sum.saturating_add(u128::from(part.0)))
     }
 
-    /// Whether nothing was lost or made on the way.
+    /// Returns whether the sum equals minted minus burned, and the supply cap is respected.
     #[must_use]
     pub fn is_conserved(&self) -> bool {
         u128::from(self.minted.0).checked_sub(u128::from(self.burned.0)) == Some(self.held())

@@ -1,41 +1,43 @@
-//! What dividends are paid for: an account's lowest points of a quarter, and those of all accounts together.
+//! Minimum holdings per quarter, which determine dividends. They are tracked for each account and in total.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
 use crate::types::{TimeMs, Uftns};
 
-/// The lowest points of an account in a quarter, as blocks left it: of a quarter that ended long ago when nothing touched it since.
+/// An account's lowest holdings in one quarter, measured at the end of each block. The record is updated only when a
+/// block modifies the account, so it may describe a past quarter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Holding {
-    /// Which quarter this is of.
+    /// The quarter's number.
     pub quarter: u32,
-    /// Least of free and bonded together.
+    /// Minimum of free balance plus stake.
     pub low: Uftns,
-    /// Least of what is bonded.
+    /// Minimum stake.
     pub low_stake: Uftns,
-    /// What of `low` has been held before: half of the rest joins with each quarter.
+    /// The long-held (seasoned) portion of `low`, which earns extra dividends. At the end of each quarter, half of the
+    /// unseasoned portion becomes seasoned.
     pub seasoned: Uftns,
 }
 
-/// The same of all accounts together for the running quarter. `seasoned` may be some units above the sum of the accounts', which
-/// each round down.
+/// The holdings of all accounts in the current quarter. `seasoned` may slightly exceed the sum over accounts, because
+/// each account rounds down.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Quarter {
-    /// Its number, from 0.
+    /// The quarter's number, starting at 0.
     pub number: u32,
-    /// When it ends.
+    /// End of the quarter.
     pub ends: TimeMs,
-    /// Sum of lows.
+    /// Sum of the minimum holdings.
     pub low: Uftns,
-    /// Sum of lows of stakes.
+    /// Sum of the minimum stakes.
     pub low_stake: Uftns,
-    /// Sum of what is seasoned.
+    /// Sum of the long-held (seasoned) holdings.
     pub seasoned: Uftns,
 }
 
 impl Holding {
-    /// At the end of the quarter: half of what was held throughout and is not seasoned yet becomes so.
+    /// Ends a quarter. Half of the unseasoned minimum holding becomes long-held (seasoned).
     pub(crate) const fn season(&mut self) {
         let fresh = self.low.0.saturating_sub(self.seasoned.0);
         self.seasoned = Uftns(self.seasoned.0.saturating_add(fresh >> 1));

@@ -1,4 +1,4 @@
-//! Records of the whole chain, which every block touches. Those of a feature are in its folder.
+//! Chain-wide records that every block uses. Each feature's records are in its own folder.
 
 mod account;
 mod due;
@@ -7,7 +7,7 @@ mod holding;
 mod regions;
 mod tip;
 
-pub use account::{Account, Checkpoint, Hosted};
+pub use account::{Account, HostedWork, WeightHistoryEntry};
 pub use due::Due;
 pub use globals::{Counters, Globals, OpenVote, Totals};
 pub use holding::{Holding, Quarter};

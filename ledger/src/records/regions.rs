@@ -1,4 +1,4 @@
-//! Tables by region.
+//! Regional data tables.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,37 +7,38 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::Region;
 
-/// Carbon intensities, the access list and the vulnerable list, from genesis with their sources.
+/// The regional tables from the genesis, with their sources: carbon intensities, the access list and the vulnerable
+/// list.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct Regions {
-    /// Milligrams of CO2e a kilowatt-hour.
+    /// Grid intensity per region, in milligrams of CO2e per kilowatt-hour.
     pub intensities_mg_per_kwh: BTreeMap<Region, u64>,
-    /// For regions the table lacks.
+    /// The intensity used for regions that are not in the table.
     pub default_intensity_mg_per_kwh: u64,
     /// Regions whose requesters get the access discount.
     pub access_list: BTreeSet<Region>,
-    /// Regions most exposed to the climate: their requesters' work comes sooner.
+    /// The regions most vulnerable to climate change. Their requesters get a higher scheduling priority.
     #[serde(default)]
     pub vulnerable_list: BTreeSet<Region>,
-    /// Where the tables come from.
+    /// The sources of the tables.
     #[serde(default)]
     pub sources: Vec<TableSource>,
 }
 
-/// Where a table comes from.
+/// The source and licence of a table.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TableSource {
     pub table: String,
-    /// Whose data.
+    /// The publisher of the data.
     pub source: String,
-    /// On what terms.
+    /// The licence of the data.
     pub licence: String,
 }
 
 impl Regions {
-    /// The intensity of a region's grid.
+    /// Returns a region's grid intensity from the table, or the default.
     #[must_use]
     pub fn intensity_mg_per_kwh(&self, region: Region) -> u64 {
         self.intensities_mg_per_kwh.get(&region).copied().unwrap_or(self.default_intensity_mg_per_kwh)

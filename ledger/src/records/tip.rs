@@ -1,20 +1,20 @@
-//! The last block.
+//! The tip of the chain.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
 use crate::types::{BlockId, Hash, Height, Round, TimeMs};
 
-/// What the next block must extend.
+/// The last block, which the next block must extend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Tip {
-    /// Its position; 0 is genesis.
+    /// The block's height. 0 is the genesis.
     pub height: Height,
-    /// Its name; the genesis hash at 0.
+    /// The block id, or the genesis hash at height 0.
     pub block: BlockId,
     pub time: TimeMs,
-    /// State after it.
+    /// State root after the block.
     pub state_root: Hash,
-    /// Resets so far.
+    /// The round, which increases with each chain restart.
     pub round: Round,
 }

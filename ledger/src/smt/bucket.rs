@@ -1,25 +1,27 @@
-//! The lowest part of a tree: a subtree of a few leaves in one record, from which everything above it follows.
+//! Buckets: the lowest subtrees of the state tree. Each holds a few leaves and is stored as one record. All higher tree
+//! nodes are derived from the buckets.
 
 use super::node::{inner_hash, leaf_hash, turns_right};
 use crate::state::keyspace::LEAVES;
 use crate::types::Hash;
 
-/// Leaves of one bucket, at most. More of them make fewer pages above to keep in memory, and more to read and write for a change.
+/// Maximum number of leaves in a bucket. Larger buckets mean fewer inner tree nodes in memory, but more data to read
+/// and write per change.
 pub(super) const BUCKET: usize = 4;
 
-/// Something at a path.
+/// A value paired with its tree path.
 pub(super) type ByPath<T> = (Hash, T);
-/// A leaf: its path and its value's hash.
+/// A leaf: its path and its value hash.
 pub(super) type Leaf = ByPath<Hash>;
-/// A leaf to set (its value's hash) or to take away.
+/// A leaf update: the new value hash, or `None` to delete it.
 pub(super) type Change = ByPath<Option<Hash>>;
 
-/// Path and value's hash of each leaf, in order of path.
+/// Encodes each leaf's path and value hash, in path order.
 pub(super) fn encode(leaves: &[Leaf]) -> Vec<u8> {
     leaves.iter().flat_map(|(path, value)| [path.0, value.0]).flatten().collect()
 }
 
-/// Reads exactly what [`encode`] writes for a bucket that is there; nothing for anything else.
+/// Decodes a non-empty bucket written by [`encode`]. Returns `None` for any other input.
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<Leaf>> {
     let (leaves, []) = bytes.as_chunks::<64>() else { return None };
     let leaves: Vec<Leaf> = leaves.iter().filter_map(leaf).collect();
@@ -32,7 +34,7 @@ fn leaf(bytes: &[u8; 64]) -> Option<Leaf> {
     Some((Hash(*path), Hash(*value.first_chunk()?)))
 }
 
-/// The hash of the subtree of these leaves whose top stands at this depth.
+/// Returns the hash of the subtree with these leaves, rooted at `depth`.
 pub(super) fn subtree(leaves: &[Leaf], depth: u16) -> Hash {
     match leaves {
         [] => Hash::ZERO,
@@ -45,12 +47,12 @@ pub(super) fn subtree(leaves: &[Leaf], depth: u16) -> Hash {
     }
 }
 
-/// Those that turn left at this depth, and those that turn right; they are in order of path.
+/// Splits items sorted by path into the left and right subtree at `depth`.
 pub(super) fn split<T>(sorted: &[ByPath<T>], depth: u16) -> (&[ByPath<T>], &[ByPath<T>]) {
     sorted.split_at(sorted.partition_point(|(path, _)| !turns_right(path, depth)))
 }
 
-/// The leaves there are after the changes; both are in order of path, and so is what comes of them.
+/// Applies changes to leaves. Both inputs and the result are sorted by path.
 pub(super) fn merge(leaves: &[Leaf], changes: &[Change]) -> Vec<Leaf> {
     let mut merged = Vec::with_capacity(leaves.len().saturating_add(changes.len()));
     let mut kept = leaves.iter().peekable();
@@ -65,19 +67,20 @@ pub(super) fn merge(leaves: &[Leaf], changes: &[Change]) -> Vec<Leaf> {
     merged
 }
 
-/// The key of the bucket whose top stands at this depth of this path, which turns left from there on: the whole bytes of the way, then
-/// the depth. Buckets cover no common path, so that the order of their keys is that of the paths.
+/// Returns the storage key of the bucket rooted at `depth` on `path`. The bits of `path` beyond `depth` must be zero.
+/// The key contains the path prefix in whole bytes, then the depth. Buckets do not overlap, so their keys sort in path
+/// order.
 pub(super) fn storage_key(domain: u8, depth: u16, path: &Hash) -> Vec<u8> {
     let bytes = usize::from(depth.div_ceil(8));
     let mut key = Vec::with_capacity(bytes.saturating_add(3));
     key.extend_from_slice(&[LEAVES, domain]);
     key.extend(path.0.iter().take(bytes));
-    // Two paths differ at depth 255 at the latest: no bucket's top stands lower.
+    // Distinct paths differ in one of their 256 bits, so a bucket's depth fits in a `u8`.
     key.push(u8::try_from(depth).unwrap_or(u8::MAX));
     key
 }
 
-/// Domain, depth and path of a bucket's key.
+/// Parses a bucket key into its domain, depth and path.
 pub(super) fn place_of(key: &[u8]) -> Option<(u8, u16, Hash)> {
     let (&[prefix, domain], rest) = key.split_first_chunk::<2>()?;
     let (depth, way) = rest.split_last()?;

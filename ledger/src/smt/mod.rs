@@ -1,6 +1,14 @@
-//! The commitment over the state: a binary sparse Merkle tree a domain (256-bit BLAKE3 paths, a lone leaf stands at the top of
-//! its empty subtree), their roots under one. Leaves live beside the records, a few to a bucket; the nodes above them follow from
-//! these, four levels to a page, and whoever keeps a state may keep its pages in memory alone.
+//! The state commitment: one binary sparse Merkle tree (SMT) per key domain.
+//!
+//! The tree lets a light client verify any record, or its absence, against a certified state root.
+//!
+//! - A key's path is its 256-bit BLAKE3 hash. A subtree with a single leaf is represented by that leaf.
+//! - The state root is the hash of all [`DomainRoot`]s.
+//! - Leaves are stored next to the records, a few per *bucket*.
+//! - The nodes above the buckets are grouped into *pages* of four levels. Pages are derived data, so a store may keep
+//!   them only in memory ([`is_page`], [`rebuild_pages`]).
+//!
+//! [`update()`] applies all changes of a block in one pass. [`prove`] builds a [`StateProof`].
 
 mod bucket;
 mod node;
@@ -25,18 +33,18 @@ use crate::types::Hash;
 /// The root of one domain's tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DomainRoot {
-    /// First byte of its keys.
+    /// The first byte of the domain's keys.
     pub domain: u8,
-    /// [`Hash::ZERO`] when it is empty.
+    /// The root hash, or [`Hash::ZERO`] for an empty tree.
     pub root: Hash,
 }
 
-/// The state root over the roots of all domains.
+/// Computes the state root from the domain roots.
 fn join(roots: &Vec<DomainRoot>) -> Hash {
     Hash::derive("mesh30k state root v1", &[&encode(roots)])
 }
 
-/// Before anything was written.
+/// Returns the domain roots of an empty state.
 fn empty_roots() -> Vec<DomainRoot> {
     crate::state::keyspace::COMMITTED.map(|domain| DomainRoot { domain, root: Hash::ZERO }).to_vec()
 }

@@ -1,4 +1,4 @@
-//! Hashes of the trees.
+//! Hash functions of the state tree.
 
 use crate::types::Hash;
 
@@ -31,7 +31,7 @@ pub(crate) fn value_hash(value: &[u8]) -> Hash {
     Hash(*blake3::keyed_hash(VALUE, value).as_bytes())
 }
 
-/// Whether a path turns right at a depth.
+/// Returns whether the path takes the right child at `depth`.
 pub(crate) fn turns_right(path: &Hash, depth: u16) -> bool {
     let byte = path.0.get(usize::from(depth >> 3)).copied().unwrap_or(0);
     byte & (0x80 >> (depth & 7)) != 0

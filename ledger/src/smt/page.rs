@@ -1,23 +1,24 @@
-//! Four levels of a tree, above its buckets, in one entry: a read or write for each, where single nodes would take up to thirty-one.
+//! Pages: groups of four levels of the state tree, each stored as one entry. Reading or writing a page replaces up to
+//! 31 accesses to individual tree nodes.
 
 use super::node::inner_hash;
 use crate::state::keyspace::TREE;
 use crate::types::Hash;
 
-/// Position of the uppermost node.
+/// Position of the page's root node.
 pub(super) const TOP: usize = 1;
-/// From here on, positions belong to the lowest level: an inner node there is the top of another page.
+/// First position of the lowest level. An inner node on that level is the root of another page.
 pub(super) const BOTTOM: usize = 16;
 const SLOTS: usize = 32;
 
-/// What stands at a position.
+/// The content of one position in a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Slot {
-    /// Nothing below.
+    /// An empty subtree.
     Empty,
-    /// So few leaves that they stand in one bucket; the hash of them all.
+    /// A subtree small enough for one bucket, with its hash and leaf count.
     Bucket { hash: Hash, leaves: u8 },
-    /// More leaves below; the hash of them all.
+    /// A larger subtree, with its hash.
     Inner(Hash),
 }
 
@@ -29,7 +30,7 @@ impl Slot {
         }
     }
 
-    /// How many leaves stand below, if they are few.
+    /// Returns the number of leaves, or `None` for an inner node.
     pub(super) fn leaves(&self) -> Option<usize> {
         match self {
             Self::Empty => Some(0),
@@ -39,7 +40,7 @@ impl Slot {
     }
 }
 
-/// Positions in the order of a heap: 1 on top, below `i` stand `2i` and `2i + 1`.
+/// A page in binary-heap layout: the root is at 1, and the children of `i` are at `2i` and `2i + 1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Page([Slot; SLOTS]);
 
@@ -58,12 +59,12 @@ impl Page {
         }
     }
 
-    /// The hash an inner node must have by what stands below it.
+    /// Computes an inner node's hash from its children.
     pub(super) fn joined(&self, position: usize) -> Hash {
         inner_hash(&self.slot(left(position)).hash(), &self.slot(right(position)).hash())
     }
 
-    /// Two maps of positions (inner nodes, buckets; little endian), then what stands there in order.
+    /// Encodes two little-endian position bitmaps (inner nodes, then buckets), followed by the occupied slots in order.
     pub(super) fn encode(&self) -> Vec<u8> {
         let (mut inner, mut buckets, mut bytes) = (0_u32, 0_u32, 8_usize);
         let mut bit = 1_u32;
@@ -91,7 +92,7 @@ impl Page {
         out
     }
 
-    /// Reads exactly what [`Page::encode`] writes; nothing for anything else.
+    /// Decodes a page written by [`Page::encode`]. Returns `None` for any other input.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (inner, rest) = bytes.split_first_chunk::<4>()?;
         let (buckets, mut rest) = rest.split_first_chunk::<4>()?;
@@ -129,8 +130,8 @@ pub(super) const fn right(position: usize) -> usize {
     position.wrapping_shl(1) | 1
 }
 
-/// The key of the page whose top stands at this depth (a multiple of 4) of this path: a byte for each half byte of the
-/// way, so that a page stands right before those below it.
+/// Returns the storage key of the page rooted at `depth` (a multiple of 4) on `path`. The key uses one byte per nibble
+/// of the path, so a page sorts directly before its descendants.
 pub(super) fn storage_key(domain: u8, depth: u16, path: &Hash) -> Vec<u8> {
     let halves = usize::from(depth >> 2);
     let mut key = Vec::with_capacity(halves.saturating_add(2));
@@ -139,7 +140,8 @@ pub(super) fn storage_key(domain: u8, depth: u16, path: &Hash) -> Vec<u8> {
     key
 }
 
-/// Whether an entry of a state is a page: it follows from the buckets and need not be stored, see [`super::rebuild_pages`].
+/// Returns whether a key belongs to a tree page. Pages are derived from the buckets and need not be stored; see
+/// [`super::rebuild_pages`].
 #[must_use]
 pub fn is_page(key: &[u8]) -> bool {
     key.first() == Some(&TREE)

@@ -1,4 +1,4 @@
-//! Proofs that a key has a value, or has none.
+//! Inclusion and non-inclusion proofs for the state tree.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -12,41 +12,42 @@ use super::{DomainRoot, join};
 use crate::state::{StateError, StateRead, keyspace, read_or_corrupt};
 use crate::types::Hash;
 
-/// The way from a state root to a key's leaf, or to where it would be.
+/// A Merkle path from the state root to a key's leaf, or to where the leaf would be.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct StateProof {
-    /// The roots the state root is made of.
+    /// The domain roots that make up the state root.
     pub domains: Vec<DomainRoot>,
-    /// Hashes beside the way, from the top.
+    /// Sibling hashes along the path, from the root down.
     pub siblings: Vec<Hash>,
-    /// Another key's leaf that stands where this key's would (path and value hash): proves absence.
+    /// For a non-inclusion proof, the path and value hash of the leaf that occupies the requested key's position. That
+    /// leaf belongs to a different key.
     pub other_leaf: Option<(Hash, Hash)>,
 }
 
-/// Why a proof proves nothing.
+/// The reason a state proof is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
-    /// The key belongs to no committed domain.
-    #[error("the key belongs to no domain of the state")]
+    /// The key is outside the key ranges (domains) that the state root covers.
+    #[error("the key is not in a committed domain of the state")]
     NoDomain,
-    /// More steps than a path has.
-    #[error("the proof is longer than a path")]
+    /// The proof has more than 256 siblings.
+    #[error("the proof is deeper than the state tree")]
     TooLong,
-    /// The leaf offered as another's is the key's own, or lies elsewhere.
-    #[error("the other leaf does not stand where the key's would")]
+    /// The leaf in a non-inclusion proof is invalid: it belongs to the requested key, or is not on that key's path.
+    #[error("the other leaf does not prove that the key is absent")]
     Misplaced,
-    /// Leads to another root of the domain.
-    #[error("the proof leads to another root of its domain")]
+    /// The path does not hash to the domain's root.
+    #[error("the proof does not match the root of its domain")]
     WrongDomainRoot,
-    /// The domains' roots make another state root.
-    #[error("the proof leads to another state root")]
+    /// The domain roots do not hash to the state root.
+    #[error("the proof does not match the state root")]
     WrongRoot,
 }
 
-/// The proof of a key's value or absence in this state.
+/// Builds a proof of a key's value or absence in this state.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn prove(state: &dyn StateRead, key: &[u8]) -> Result<StateProof, StateError> {
     let domains: Vec<DomainRoot> = read_or_corrupt(state, keyspace::DOMAIN_ROOTS)?;
     let root = domains.iter().find(|root| key.first() == Some(&root.domain)).copied();
@@ -79,7 +80,7 @@ pub fn prove(state: &dyn StateRead, key: &[u8]) -> Result<StateProof, StateError
     Ok(proof)
 }
 
-/// The rest of the way, from the top of a bucket at this depth.
+/// Completes the proof inside a bucket rooted at `depth`.
 fn prove_in(mut leaves: &[Leaf], depth: u16, path: &Hash, proof: &mut StateProof) {
     for depth in depth..=256 {
         if let [] | [_] = leaves {
@@ -94,10 +95,10 @@ fn prove_in(mut leaves: &[Leaf], depth: u16, path: &Hash, proof: &mut StateProof
 }
 
 impl StateProof {
-    /// Checks that under this state root the key has exactly this value, or none.
+    /// Verifies that `key` has exactly `value` under `state_root`, or is absent if `value` is `None`.
     ///
     /// # Errors
-    /// What does not fit.
+    /// Returns the first check that fails.
     pub fn verify(&self, state_root: &Hash, key: &[u8], value: Option<&[u8]>) -> Result<(), ProofError> {
         let domain = key.first().ok_or(ProofError::NoDomain)?;
         let mut named = self.domains.iter().filter(|root| root.domain == *domain);

@@ -1,4 +1,4 @@
-//! Pages and buckets out of a state.
+//! Loads and verifies pages and buckets from the state.
 
 use super::bucket::{Leaf, subtree};
 use super::page::{Page, Slot, TOP};
@@ -6,10 +6,10 @@ use super::{bucket, page};
 use crate::state::{StateError, StateRead};
 use crate::types::Hash;
 
-/// Reads the page whose top has this hash.
+/// Loads a page and checks its root hash.
 ///
 /// # Errors
-/// A page that is missing, is none, or has another hash.
+/// Fails if the page is missing, malformed or has a different hash.
 pub(super) fn load_page(
     state: &dyn StateRead,
     domain: u8,
@@ -21,18 +21,18 @@ pub(super) fn load_page(
     let mut page = None;
     state.view(&key, &mut |bytes| page = Some(Page::decode(bytes)))?;
     let page = page.ok_or_else(|| corrupt(&key, "a page of the state tree is missing"))?;
-    let page = page.ok_or_else(|| corrupt(&key, "it is no page of the state tree"))?;
+    let page = page.ok_or_else(|| corrupt(&key, "malformed page of the state tree"))?;
     if page.slot(TOP).hash() == *hash {
         Ok(page)
     } else {
-        Err(corrupt(&key, "a page of the state tree has another hash"))
+        Err(corrupt(&key, "a page of the state tree has the wrong hash"))
     }
 }
 
-/// Reads the bucket that a slot stands for, at this depth of this path.
+/// Loads the bucket that `slot` refers to, at `depth` on `path`.
 ///
 /// # Errors
-/// A bucket that is missing, is none, or has another hash.
+/// Fails if the bucket is missing, malformed or has a different hash.
 pub(super) fn load_bucket(
     state: &dyn StateRead,
     domain: u8,
@@ -44,11 +44,11 @@ pub(super) fn load_bucket(
     let mut leaves = None;
     state.view(&key, &mut |bytes| leaves = Some(bucket::decode(bytes)))?;
     let leaves = leaves.ok_or_else(|| corrupt(&key, "a bucket of the state tree is missing"))?;
-    let leaves = leaves.ok_or_else(|| corrupt(&key, "it is no bucket of the state tree"))?;
+    let leaves = leaves.ok_or_else(|| corrupt(&key, "malformed bucket of the state tree"))?;
     if slot.leaves() == Some(leaves.len()) && slot.hash() == subtree(&leaves, depth) {
         Ok(leaves)
     } else {
-        Err(corrupt(&key, "a bucket of the state tree has another hash"))
+        Err(corrupt(&key, "a bucket of the state tree has the wrong hash"))
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) fn corrupt(key: &[u8], reason: &str) -> StateError {
     StateError::Corrupt { key: hex::encode(key), reason: reason.into() }
 }
 
-/// A path down to a depth; below it, all turns are left.
+/// Returns the first `depth` bits of a path, with the rest set to zero.
 pub(super) fn way(path: &Hash, depth: u16) -> Hash {
     let mut way = Hash::ZERO;
     let mut left = depth;

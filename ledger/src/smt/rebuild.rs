@@ -1,4 +1,4 @@
-//! The pages above the buckets of a state, made anew in one pass over these.
+//! Rebuilds all pages in one pass over the buckets.
 
 use super::bucket::subtree;
 use super::page::{BOTTOM, Page, Slot, TOP, left, right, storage_key};
@@ -7,37 +7,37 @@ use super::{DomainRoot, bucket, empty_roots};
 use crate::state::{StateError, StateRead, keyspace, read};
 use crate::types::Hash;
 
-/// Buckets read at once.
-const AT_ONCE: usize = 4_096;
+/// Number of buckets read per scan.
+const SCAN_BATCH: usize = 4_096;
 
-/// Hands out every page of the trees, key and bytes, by what the buckets of this state say; [`super::is_page`] tells them apart. The
-/// whole tree is checked on the way: its root must be the one that the state names.
+/// Rebuilds the pages from the buckets and calls `each` with every page's key and bytes. [`super::is_page`] recognises
+/// these keys. Also verifies that each tree hashes to the root stored in the state.
 ///
 /// # Errors
-/// State that cannot be read, or buckets that lead to another root.
+/// Fails if the state cannot be read or the buckets hash to a different root.
 pub fn rebuild_pages(state: &dyn StateRead, mut each: impl FnMut(Vec<u8>, Vec<u8>)) -> Result<(), StateError> {
     let roots: Vec<DomainRoot> = read(state, keyspace::DOMAIN_ROOTS)?.unwrap_or_else(empty_roots);
     for DomainRoot { domain, root } in roots {
         let mut open = OpenPages { domain, pages: Vec::new(), each: &mut each };
         let (prefix, mut from) = ([keyspace::LEAVES, domain], Vec::new());
         loop {
-            let entries = state.scan(&prefix, &from, AT_ONCE)?;
+            let entries = state.scan(&prefix, &from, SCAN_BATCH)?;
             let Some((last, _)) = entries.last() else { break };
             from = [last.as_slice(), &[0]].concat();
             for (key, value) in &entries {
-                open.add(key, value).ok_or_else(|| corrupt(key, "it is no bucket of the state tree"))?;
+                open.add(key, value).ok_or_else(|| corrupt(key, "malformed bucket of the state tree"))?;
             }
         }
         if open.finish() != root {
-            let reason = "the leaves of the state tree do not lead to its root: the data directory is damaged or of an earlier \
-                          version, start with an empty one";
+            let reason = "the leaves of the state tree do not match its root: the data directory is corrupt or from \
+                 an earlier version; start with an empty one";
             return Err(corrupt(&prefix, reason));
         }
     }
     Ok(())
 }
 
-/// The pages on the way to the last bucket, each below the one before it.
+/// The stack of unfinished pages from the root to the most recent bucket.
 struct OpenPages<'a, F> {
     domain: u8,
     pages: Vec<(Hash, Page)>,
@@ -45,7 +45,7 @@ struct OpenPages<'a, F> {
 }
 
 impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
-    /// Buckets come in order of path.
+    /// Adds a bucket. Buckets must arrive in path order.
     fn add(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         let (_, depth, path) = bucket::place_of(key)?;
         let leaves = bucket::decode(value)?;
@@ -65,7 +65,7 @@ impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
         Some(())
     }
 
-    /// Hands out the lowest page, and puts its hash into the one above; that hash.
+    /// Emits the deepest page, stores its hash in the parent page, and returns that hash.
     fn close(&mut self) -> Hash {
         let Some((at, mut page)) = self.pages.pop() else { return Hash::ZERO };
         let depth = depth_of(self.pages.len());
@@ -91,12 +91,12 @@ impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
     }
 }
 
-/// The depth of the top of the page with so many above it.
+/// Returns the root depth of a page that has `above` ancestor pages.
 fn depth_of(above: usize) -> u16 {
     u16::try_from(above << 2).unwrap_or(u16::MAX)
 }
 
-/// The position at this depth of a path in the page whose top stands at `top`.
+/// Returns the position of the node at `depth` on `path`, in the page rooted at depth `top`.
 fn position(path: &Hash, top: u16, depth: u16) -> usize {
     (top..depth).fold(TOP, |at, depth| if super::node::turns_right(path, depth) { right(at) } else { left(at) })
 }

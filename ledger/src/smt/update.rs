@@ -1,5 +1,5 @@
-//! Bringing the trees up to date, once a block, with all changed leaves together: every page and every bucket on a changed path is
-//! read and written once, every inner node hashed once.
+//! Batched tree update, once per block. Each affected page and bucket is read and written once, and each inner node is
+//! hashed once.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ use crate::codec::encode;
 use crate::state::{ChangeSet, StateError, StateRead, keyspace, read};
 use crate::types::Hash;
 
-/// Adds to `changes` what the trees' pages and buckets become, and gives the state root after them. `state` is the state before.
+/// Adds the updated pages and buckets to `changes` and returns the new state root. `state` is the state before the
+/// changes.
 ///
 /// # Errors
-/// State that cannot be read, or a tree that does not hang together.
+/// Fails if the state cannot be read or the tree is inconsistent.
 pub fn update(state: &dyn StateRead, changes: &mut ChangeSet) -> Result<Hash, StateError> {
     let mut by_domain: BTreeMap<u8, Vec<Change>> = BTreeMap::new();
     for (key, value) in changes.iter() {
@@ -43,7 +44,7 @@ struct Writer<'a> {
     changes: &'a mut ChangeSet,
 }
 
-/// Where in which page.
+/// A node's position in its page and in the tree.
 #[derive(Clone, Copy)]
 struct Place {
     position: usize,
@@ -67,8 +68,8 @@ impl Place {
 }
 
 impl Writer<'_> {
-    /// What the subtree under a page becomes; `before` is the hash of the page's top, if there is one. The page is written, or taken
-    /// away when so few leaves are left in it that they stand in a bucket. The uppermost page stays as long as there is anything.
+    /// Updates the subtree under a page. `before` is the page's previous root hash, if it existed. Writes the page, or
+    /// deletes it if its leaves now fit in one bucket. The root page is deleted only if the tree is empty.
     fn rebuild_page(&mut self, place: Place, before: Option<Hash>, changes: &[Change]) -> Result<Slot, StateError> {
         let mut page = match before {
             Some(hash) => load_page(self.state, self.domain, place.depth, &place.at, &hash)?,
@@ -111,7 +112,7 @@ impl Writer<'_> {
         }
     }
 
-    /// A subtree of these leaves alone.
+    /// Builds a new subtree from these leaves.
     fn build(&mut self, page: &mut Page, place: Place, leaves: &[Leaf]) -> Slot {
         if leaves.is_empty() {
             return Slot::Empty;
@@ -136,7 +137,7 @@ impl Writer<'_> {
         Slot::Inner(page.joined(place.position))
     }
 
-    /// What an inner node becomes by its children: two that have few leaves give way to one bucket.
+    /// Recomputes an inner node, merging its children into one bucket if their leaves fit.
     fn close(&mut self, page: &mut Page, place: Place) -> Result<Slot, StateError> {
         let children = [place.left(), place.right()];
         let below = children.map(|child| page.slot(child.position).leaves());
@@ -154,14 +155,14 @@ impl Writer<'_> {
         Ok(self.build(page, place, &leaves))
     }
 
-    /// Takes a bucket away, whether it was there before or is of this update.
+    /// Removes a bucket and returns its leaves. The bucket may be in the base state or in this update.
     fn take_bucket(&mut self, place: Place, slot: &Slot) -> Result<Vec<Leaf>, StateError> {
         let key = self.bucket_key(place);
         let leaves = match self.changes.get(&key) {
             Some(bytes) => bytes.as_deref().and_then(bucket::decode),
             None => Some(load_bucket(self.state, self.domain, place.depth, &place.at, slot)?),
         };
-        let leaves = leaves.ok_or_else(|| corrupt(&key, "a bucket of the state tree is lost"))?;
+        let leaves = leaves.ok_or_else(|| corrupt(&key, "a bucket of the state tree is missing"))?;
         self.changes.insert(key, None);
         Ok(leaves)
     }
@@ -171,7 +172,7 @@ impl Writer<'_> {
     }
 }
 
-/// The path with a turn to the right at this depth; below it, all turns are left.
+/// Returns the path with the bit at `depth` set, which selects the right child.
 fn with_bit(path: &Hash, depth: u16) -> Hash {
     let mut path = *path;
     if let Some(byte) = path.0.get_mut(usize::from(depth >> 3)) {

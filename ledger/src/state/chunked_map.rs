@@ -1,18 +1,18 @@
-//! An ordered map of numbers in sorted runs. A search looks at few places in memory, and searches after one another need not wait
-//! for each other, as they do in a tree of small nodes.
+//! An ordered map with integer keys, stored in sorted chunks (runs). Compared with a tree of small nodes, a lookup
+//! touches fewer cache lines, and the CPU can overlap the cache misses of consecutive lookups.
 
-/// Entries of a run, at most; one that would have more is cut in half.
+/// Maximum number of entries in a chunk (run). A longer chunk is split in half.
 const MAX_RUN: usize = 256;
 
-/// Values by number, in order.
+/// An ordered map from `u128` to `V`.
 #[derive(Debug, Clone)]
 pub(super) struct ChunkedMap<V> {
-    /// Where each run begins, the first at 0.
+    /// The lowest key that each chunk may hold. The first chunk's bound is 0.
     firsts: Vec<u128>,
     runs: Vec<Run<V>>,
 }
 
-/// Numbers and their values, both in order of number; never empty.
+/// A non-empty chunk of keys and their values, sorted by key.
 #[derive(Debug, Clone)]
 pub(super) struct Run<V> {
     numbers: Vec<u128>,
@@ -20,7 +20,6 @@ pub(super) struct Run<V> {
 }
 
 impl<V> Run<V> {
-    /// The value of a number.
     pub(super) fn get(&self, number: u128) -> Option<&V> {
         self.values.get(self.numbers.binary_search(&number).ok()?)
     }
@@ -35,7 +34,7 @@ impl<V> Run<V> {
         }
     }
 
-    /// Cuts a run that is too long; gives where its upper half begins, and that half.
+    /// Splits the chunk if it is too long. Returns the upper half and its first key.
     fn cut(&mut self) -> Option<(u128, Self)> {
         if self.numbers.len() <= MAX_RUN {
             return None;
@@ -57,24 +56,22 @@ impl<V> ChunkedMap<V> {
         self.firsts.partition_point(|first| *first <= number).saturating_sub(1)
     }
 
-    /// The run a number belongs to; none where there is nothing at all.
+    /// Returns the chunk whose key range includes `number`, or `None` if the map is empty.
     pub(super) fn run(&self, number: u128) -> Option<&Run<V>> {
         self.runs.get(self.run_at(number))
     }
 
-    /// The value of a number.
     pub(super) fn get(&self, number: u128) -> Option<&V> {
         self.run(number)?.get(number)
     }
 
-    /// The value of a number, to be changed.
     pub(super) fn get_mut(&mut self, number: u128) -> Option<&mut V> {
         let at = self.run_at(number);
         let run = self.runs.get_mut(at)?;
         run.values.get_mut(run.numbers.binary_search(&number).ok()?)
     }
 
-    /// Gives a number a value.
+    /// Inserts or replaces a value.
     pub(super) fn insert(&mut self, number: u128, value: V) {
         let at = self.run_at(number);
         let Some(run) = self.runs.get_mut(at) else {
@@ -90,7 +87,6 @@ impl<V> ChunkedMap<V> {
         }
     }
 
-    /// Takes a number out.
     pub(super) fn remove(&mut self, number: u128) {
         let at = self.run_at(number);
         let Some(run) = self.runs.get_mut(at) else { return };
@@ -99,12 +95,12 @@ impl<V> ChunkedMap<V> {
         run.values.remove(place);
         if run.numbers.is_empty() {
             self.runs.remove(at);
-            // The run before takes its numbers over; where it was the first, the next one does.
+            // The previous chunk takes over the key range. If this was the first chunk, the next one does.
             self.firsts.remove(at.max(1).min(self.runs.len()));
         }
     }
 
-    /// Values from a number on, in order.
+    /// Iterates in order over the values with keys at or above `number`.
     pub(super) fn values_from(&self, number: u128) -> impl Iterator<Item = &V> {
         let runs = self.runs.get(self.run_at(number)..).unwrap_or_default();
         runs.iter().flat_map(move |run| {
@@ -122,9 +118,9 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Long enough for many runs to be cut, and for some to be emptied again.
+        /// Performs enough operations to split many chunks and to empty some again.
         #[test]
-        fn it_is_an_ordered_map(steps in proptest::collection::vec((0_u128..3_000, 0_u8..3), 0..6_000), from in 0_u128..3_100) {
+        fn behaves_like_btree_map(steps in proptest::collection::vec((0_u128..3_000, 0_u8..3), 0..6_000), from in 0_u128..3_100) {
             let (mut map, mut model) = (ChunkedMap::default(), BTreeMap::new());
             let emptied = (0..1_000).map(|number| (number, 0));
             for (value, (number, step)) in steps.into_iter().chain(emptied).enumerate() {

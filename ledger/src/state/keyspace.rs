@@ -1,5 +1,5 @@
-//! Keys: the first byte is the domain, and a domain is committed to by a tree of its own. Here are the keys of chain-wide records; those of a
-//! feature stand beside its records.
+//! The storage key layout. A key's first byte is its domain. A *committed* domain is covered by the state root and has
+//! its own Merkle tree. This module defines the keys of chain-wide records. Each feature defines its own keys.
 
 use super::{StateError, decode_record};
 use crate::codec::encode;
@@ -18,15 +18,15 @@ pub(crate) const GOVERNANCE: u8 = b'g';
 pub(crate) const TOPOLOGY: u8 = b't';
 /// The domains under the state root, in order.
 pub(crate) const COMMITTED: [u8; 5] = [ACCOUNTS, CHAIN, ESCROWS, GOVERNANCE, TOPOLOGY];
-/// Leaves of the sparse Merkle trees, in buckets (follow from the records).
+/// Leaves of the sparse Merkle trees, in buckets. Derived from the records.
 pub(crate) const LEAVES: u8 = b'L';
-/// Nodes of the sparse Merkle trees, in pages (follow from the leaves).
+/// Inner nodes of the sparse Merkle trees, in pages. Derived from the leaves.
 pub(crate) const TREE: u8 = b'S';
-/// The mountain range of blocks (follows from the headers).
+/// The Merkle mountain range of blocks. Derived from the headers.
 pub(crate) const BLOCKS: u8 = b'M';
 
-/// The key of a record: what begins the keys of its kind, then what names it. Each kind begins with two bytes of its own, the first of which
-/// is the domain.
+/// Builds a record key from its type prefix and id parts. Each record type has a unique two-byte prefix that starts
+/// with the domain.
 pub(crate) fn key(prefix: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     let mut key = Vec::with_capacity(parts.iter().fold(prefix.len(), |sum, part| sum.saturating_add(part.len())));
     key.extend_from_slice(prefix);
@@ -34,7 +34,7 @@ pub(crate) fn key(prefix: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     key
 }
 
-/// Without an allocation: most of what a block reads are accounts.
+/// Returns an account's storage key. It avoids allocation because most reads in a block are account reads.
 pub(crate) fn account(id: &AccountId) -> [u8; 21] {
     let mut key = [ACCOUNTS; 21];
     if let Some(place) = key.last_chunk_mut::<20>() {
@@ -46,7 +46,7 @@ pub(crate) fn account(id: &AccountId) -> [u8; 21] {
 pub(crate) const GLOBALS: &[u8] = b"cg";
 pub(crate) const VALIDATORS: &[u8] = b"cv";
 pub(crate) const EPOCH: &[u8] = b"cn";
-/// The set after the next block, while a change is under way.
+/// The pending validator set, which takes over after the next block.
 pub(crate) const NEXT_VALIDATORS: &[u8] = b"cw";
 pub(crate) const CONTEXT: &[u8] = b"cx";
 pub(crate) const REGIONS: &[u8] = b"cr";
@@ -59,7 +59,7 @@ pub(crate) fn due(at: TimeMs, due: &Due) -> Vec<u8> {
 pub(crate) const PARAMETERS: &[u8] = b"gP";
 pub(crate) const OPERATORS: &[u8] = b"gO";
 
-// What follows from the last header is kept beside the state, under `m`, and not committed to.
+// Data derived from the last header is stored under `m` and is not part of the state root.
 pub(crate) const TIP: &[u8] = b"mt";
 pub(crate) const DOMAIN_ROOTS: &[u8] = b"mr";
 pub(crate) const BLOCK_PEAKS: &[u8] = b"mp";
@@ -72,9 +72,9 @@ pub(crate) fn block_leaf_index(height: Height) -> Option<u64> {
     height.0.checked_sub(1)
 }
 
-/// The time and the entry of a key of the due queue.
+/// Parses a due-queue key into its time and action.
 pub(crate) fn parse_due(key: &[u8]) -> Result<(TimeMs, Due), StateError> {
-    let corrupt = || StateError::Corrupt { key: hex::encode(key), reason: "it is no entry of the due queue".into() };
+    let corrupt = || StateError::Corrupt { key: hex::encode(key), reason: "malformed due queue key".into() };
     let rest = key.strip_prefix(DUE).ok_or_else(corrupt)?;
     let (time, due) = rest.split_first_chunk::<8>().ok_or_else(corrupt)?;
     Ok((TimeMs(u64::from_be_bytes(*time)), decode_record(key, due)?))

@@ -1,9 +1,9 @@
-//! State in memory, for tests and simulation.
+//! In-memory state, for tests and simulation.
 
 use super::chunked_map::{ChunkedMap, Run};
 use super::{ChangeSet, Entry, StateError, StateRead};
 
-/// A whole state in memory.
+/// A complete ledger state in memory.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryState(ChunkedMap<Place>);
 
@@ -15,8 +15,8 @@ impl PartialEq for MemoryState {
 
 impl Eq for MemoryState {}
 
-/// Where a key belongs, in the order of the bytes: its first sixteen, as a number. Few keys share a place, so that a search compares
-/// numbers and looks at one record.
+/// Returns a key's first 16 bytes as an order-preserving integer. Few keys share their first 16 bytes, so a lookup
+/// usually needs only integer comparisons and one full key comparison.
 fn place_of(key: &[u8]) -> u128 {
     let mut head = [0; 16];
     for (to, from) in head.iter_mut().zip(key) {
@@ -25,11 +25,11 @@ fn place_of(key: &[u8]) -> u128 {
     u128::from_be_bytes(head)
 }
 
-/// The records of one place.
+/// A group of records whose keys have the same first 16 bytes.
 #[derive(Debug, Clone)]
 enum Place {
     One(Record),
-    /// In order of key; two at least.
+    /// Two or more records, sorted by key.
     Many(Vec<Record>),
 }
 
@@ -60,7 +60,7 @@ impl Place {
         }
     }
 
-    /// Whether anything is left without this key.
+    /// Removes a key. Returns whether any record remains.
     fn remove(&mut self, key: &[u8]) -> bool {
         match self {
             Self::One(record) => record.key() != key,
@@ -75,7 +75,7 @@ impl Place {
     }
 }
 
-/// A key and its value, side by side.
+/// A key and its value in one allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Record {
     bytes: Box<[u8]>,
@@ -97,13 +97,13 @@ impl Record {
 }
 
 impl MemoryState {
-    /// Nothing at all.
+    /// Creates an empty state.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Writes a change set.
+    /// Applies a change set.
     pub fn apply(&mut self, changes: ChangeSet) {
         for (key, value) in changes {
             match value {
@@ -132,12 +132,12 @@ impl MemoryState {
         self.0.get(place_of(key))?.get(key)
     }
 
-    /// Every entry in order, for snapshots and comparisons.
+    /// Iterates over all entries in key order, for snapshots and comparisons.
     pub fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.0.values_from(0).flat_map(Place::records).map(|record| (record.key(), record.value()))
     }
 
-    /// Every entry from a key on, in order.
+    /// Iterates in key order over the entries at or after `start`.
     fn entries_from<'a>(&'a self, start: &'a [u8]) -> impl Iterator<Item = &'a Record> {
         let places = self.0.values_from(place_of(start));
         places.flat_map(Place::records).filter(move |record| record.key() >= start)
@@ -156,7 +156,7 @@ impl StateRead for MemoryState {
         Ok(())
     }
 
-    /// Step by step, each for all keys: memory is fetched for many of them at once, where no step waits for another.
+    /// Looks up all keys in lockstep, one stage at a time, so that the CPU can overlap their cache misses.
     fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
         let numbers: Vec<u128> = keys.iter().map(|key| place_of(key)).collect();
         let runs: Vec<Option<&Run<Place>>> = numbers.iter().map(|number| self.0.run(*number)).collect();
@@ -191,16 +191,16 @@ mod tests {
 
     use super::*;
 
-    /// Keys of few letters, many of which begin with the same nine bytes.
+    /// Generates keys from a small alphabet, many with a shared nine-byte prefix.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         let end = vec(prop_oneof![Just(0_u8), Just(1), Just(255)], 0..4);
         (any::<bool>(), end).prop_map(|(long, end)| if long { [&[7; 9], end.as_slice()].concat() } else { end })
     }
 
     proptest! {
-        /// Reads, scans and compares as a plain ordered map of the same entries.
+        /// Checks reads, scans and equality against a `BTreeMap` model.
         #[test]
-        fn it_is_an_ordered_map(
+        fn behaves_like_btree_map(
             layers in vec(btree_map(key(), proptest::option::of(vec(any::<u8>(), 0..3)), 0..20), 0..6),
             prefix in key(),
             from in key(),

@@ -1,4 +1,16 @@
-//! The state as bytes under keys: read from anywhere, changed only by change sets.
+//! The ledger state as an ordered key-value store.
+//!
+//! The ledger does no I/O, so the caller supplies storage by implementing [`StateRead`]. Execution never writes to it.
+//! It returns a [`ChangeSet`], which the caller applies.
+//!
+//! - [`MemoryState`] is an in-memory implementation for tests and simulation.
+//! - [`Overlay`] stacks the change sets of blocks that are not final yet on top of the final state.
+//!
+//! Values are canonically encoded records. A key's first byte is its domain: accounts, chain, escrows, governance or
+//! topology. [`crate::smt`] commits to these five domains; all other keys hold derived data. Use [`crate::query`] for
+//! typed reads.
+//!
+//! A [`StateError`] is always a local fault and never makes a block or transaction invalid.
 
 mod chunked_map;
 pub(crate) mod keyspace;
@@ -13,41 +25,41 @@ pub(crate) use typed::{decode_record, read, read_or_corrupt};
 
 use std::collections::BTreeMap;
 
-/// Everything there is to write after a block: values by key, nothing where a key goes away. Tree nodes included.
+/// A block's writes, including tree nodes. Maps each key to its new value, or to `None` for a deletion.
 pub type ChangeSet = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// A key with its value.
+/// A key-value pair.
 pub type Entry = (Vec<u8>, Vec<u8>);
 
-/// State that cannot be read. Never the fault of a block or a transaction: the node stops.
+/// An error reading the state. It is a fault of this node, not of a block or transaction, so the node halts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// The storage below failed.
+    /// The underlying storage failed.
     #[error("state cannot be read: {0}")]
     Storage(String),
-    /// A record is missing or is not what its key says.
-    #[error("state is damaged at key {key}: {reason}")]
+    /// A record is missing or does not decode as the type that its key implies.
+    #[error("state is corrupt at key {key}: {reason}")]
     Corrupt {
-        /// In hexadecimal.
+        /// The key, in hexadecimal.
         key: String,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
 }
 
-/// Somewhere state can be read from.
+/// Read access to a ledger state.
 pub trait StateRead {
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
-    /// Storage that fails.
+    /// Fails if the storage fails.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError>;
 
-    /// Shows the value of a key, if it has one, where it lies: as [`StateRead::get`] for whoever needs no copy. Nothing else may be
-    /// asked of the state meanwhile.
+    /// Like [`StateRead::get`], but passes the value to `see` without copying it. `see` is not called if the key is
+    /// absent, and must not access the state.
     ///
     /// # Errors
-    /// Storage that fails.
+    /// Fails if the storage fails.
     fn view(&self, key: &[u8], see: &mut dyn FnMut(&[u8])) -> Result<(), StateError> {
         if let Some(value) = self.get(key)? {
             see(&value);
@@ -55,20 +67,20 @@ pub trait StateRead {
         Ok(())
     }
 
-    /// As [`StateRead::view`] for many keys, best in ascending order: shows the place of a key among them with its value, in any order.
-    /// For state that is read faster all at once.
+    /// Like [`StateRead::view`] for many keys, for stores that read faster in batches. Calls `see` with each present
+    /// key's index and value, in any order. Sorted keys perform best.
     ///
     /// # Errors
-    /// Storage that fails.
+    /// Fails if the storage fails.
     fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
         keys.iter().enumerate().try_for_each(|(place, key)| self.view(key, &mut |value| see(place, value)))
     }
 
-    /// Up to `limit` entries in ascending order of key whose key begins with `prefix` and is not below `from`
-    /// (a whole key; empty for the beginning).
+    /// Returns up to `limit` entries in key order whose keys start with `prefix` and are not less than `from`. `from`
+    /// is a full key, or empty to start at the first.
     ///
     /// # Errors
-    /// Storage that fails.
+    /// Fails if the storage fails.
     fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, StateError>;
 }
 

@@ -1,4 +1,4 @@
-//! Blocks that are not final yet, on top of final state.
+//! A view of the final state with the changes of non-final blocks on top.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{ChangeSet, Entry, StateError, StateRead};
 
-/// A stack of change sets over a base; the base is never written.
+/// A stack of change sets over a read-only base state.
 #[derive(Debug, Clone)]
 pub struct Overlay<S> {
     base: S,
@@ -14,34 +14,34 @@ pub struct Overlay<S> {
 }
 
 impl<S: StateRead> Overlay<S> {
-    /// No layers yet.
+    /// Creates an overlay with no layers.
     #[must_use]
     pub const fn new(base: S) -> Self {
         Self { base, layers: VecDeque::new() }
     }
 
-    /// Puts a block's changes on top.
+    /// Pushes a block's changes as the top layer.
     pub fn push(&mut self, changes: Arc<ChangeSet>) {
         self.layers.push_back(changes);
     }
 
-    /// Takes the lowest layer off, once it is final and written to the base.
+    /// Removes the bottom layer. Call it once that layer is final and written to the base.
     pub fn pop_lowest(&mut self) -> Option<Arc<ChangeSet>> {
         self.layers.pop_front()
     }
 
-    /// Takes the uppermost layer off.
+    /// Removes the top layer.
     pub fn pop(&mut self) -> Option<Arc<ChangeSet>> {
         self.layers.pop_back()
     }
 
-    /// Layers there are.
+    /// Returns the number of layers.
     #[must_use]
     pub fn depth(&self) -> usize {
         self.layers.len()
     }
 
-    /// What lies below.
+    /// Returns the base state.
     pub const fn base(&self) -> &S {
         &self.base
     }
@@ -94,7 +94,7 @@ impl<S: StateRead> StateRead for Overlay<S> {
     }
 }
 
-/// Scans a base under change sets, the last of which is uppermost.
+/// Scans a base state merged with change sets. Later layers take precedence.
 pub(crate) fn merged_scan(
     base: &dyn StateRead,
     layers: &[&ChangeSet],
@@ -110,7 +110,7 @@ pub(crate) fn merged_scan(
             range.take_while(|(key, _)| key.starts_with(prefix)).map(|(key, value)| (key.as_slice(), value.as_ref())),
         );
     }
-    // At most every change hides one entry of the base.
+    // Fetch extra entries, because each change may hide one entry of the base state.
     let wanted = limit.saturating_add(changed.len());
     let below = base.scan(prefix, from, wanted)?;
     let mut merged: BTreeMap<Vec<u8>, Vec<u8>> =

@@ -1,14 +1,14 @@
-//! Records behind keys.
+//! Typed reads of records.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
 use super::{StateError, StateRead};
 use crate::codec::decode_trusted;
 
-/// Bytes of one record, at most: far above what the limits of operations allow.
+/// Maximum size of a record, in bytes. Far above what the operation limits allow.
 const MAX_RECORD_BYTES: usize = 1 << 22;
 
-/// Reads a record.
+/// Reads and decodes a record.
 pub(crate) fn read<T, S>(state: &S, key: &[u8]) -> Result<Option<T>, StateError>
 where
     T: BorshDeserialize + BorshSerialize,
@@ -19,16 +19,18 @@ where
     record.transpose()
 }
 
-/// Reads a record every state has.
+/// Reads a record that must exist in every state.
 pub(crate) fn read_or_corrupt<T, S>(state: &S, key: &[u8]) -> Result<T, StateError>
 where
     T: BorshDeserialize + BorshSerialize,
     S: StateRead + ?Sized,
 {
-    read(state, key)?.ok_or_else(|| StateError::Corrupt { key: hex::encode(key), reason: "it is missing".into() })
+    read(state, key)?
+        .ok_or_else(|| StateError::Corrupt { key: hex::encode(key), reason: "the record is missing".into() })
 }
 
-/// Reads the bytes of a record. They are ours, and a tree commits to them: that they are canonical is not checked once more.
+/// Decodes a stored record. Skips the canonical-form check, because this node wrote the bytes and the state tree
+/// commits to them.
 pub(crate) fn decode_record<T>(key: &[u8], bytes: &[u8]) -> Result<T, StateError>
 where
     T: BorshDeserialize,

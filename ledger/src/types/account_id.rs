@@ -1,4 +1,4 @@
-//! Account identifiers: 20 bytes of the hash of the first key policy, shown in bech32m.
+//! Account ids: the first 20 bytes of the hash of the initial key policy, written in bech32m.
 
 use bech32::{Bech32m, Hrp};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -10,12 +10,12 @@ use super::{Hash, serde_as_text};
 
 const PREFIX: Hrp = Hrp::parse_unchecked("ftns");
 
-/// Who owns a balance. The checksum of its text form catches typing errors.
+/// An account id. Its text form has a checksum that catches typos.
 #[derive(Clone, Copy, PartialEq, Eq, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub struct AccountId(pub [u8; 20]);
 
 impl AccountId {
-    /// The bytes as two numbers, which are in the order of the bytes and compared in two steps.
+    /// Returns a sort key of two integers. It preserves byte order and needs at most two comparisons.
     const fn ordered(&self) -> (u128, u32) {
         let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, rest @ ..] = self.0;
         (u128::from_be_bytes([a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p]), u32::from_be_bytes(rest))
@@ -34,31 +34,31 @@ impl PartialOrd for AccountId {
     }
 }
 
-/// Text that is not an account identifier.
+/// Error parsing an account id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// Not bech32m, or a letter is wrong.
-    #[error("account `{0}` is not a bech32m address (a letter may be mistyped)")]
+    /// The text is not valid bech32m.
+    #[error("account `{0}` is not a bech32m address (check it for typos)")]
     Malformed(String),
-    /// Another network's address.
-    #[error("account `{text}` begins with `{prefix}`, accounts here begin with `ftns`")]
+    /// The address has another network's prefix.
+    #[error("account `{text}` has prefix `{prefix}`, expected `ftns`")]
     Prefix {
-        /// What was read.
+        /// The input text.
         text: String,
         prefix: String,
     },
-    /// Right prefix, wrong size.
-    #[error("account `{text}` holds {bytes} bytes, accounts hold 20")]
+    /// The address has the wrong length.
+    #[error("account `{text}` has {bytes} bytes, expected 20")]
     Length {
-        /// What was read.
+        /// The input text.
         text: String,
-        /// How many bytes it holds.
+        /// The decoded length in bytes.
         bytes: usize,
     },
 }
 
 impl AccountId {
-    /// The identifier of whatever this hash stands for.
+    /// Creates an id from the first 20 bytes of a hash.
     #[must_use]
     pub fn from_hash(hash: &Hash) -> Self {
         let mut bytes = [0; 20];

@@ -1,4 +1,4 @@
-//! Amounts of FTNS in millionths.
+//! Token amounts, in millionths of an FTNS.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Millionths of an FTNS. JSON: the integer; `Display`: `12.500000 FTNS`; `FromStr`: `12.5` or `12.5FTNS`.
+/// An amount in millionths of an FTNS. It is an integer in JSON, displays as `12.500000 FTNS`, and parses from `12.5`
+/// or `12.5FTNS`.
 #[derive(
     Debug,
     Clone,
@@ -26,35 +27,35 @@ use std::str::FromStr;
 #[serde(transparent)]
 pub struct Uftns(pub u64);
 
-/// Text that is not an amount.
+/// Error parsing an amount.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AmountError {
-    /// No number.
+    /// The text is not a number.
     #[error("amount `{0}` is not a number such as 12.5 or 12.5FTNS")]
     Malformed(String),
-    /// More than six decimals.
+    /// The number has more than six decimal places.
     #[error("amount `{0}` has more than six decimals; the smallest amount is 0.000001 FTNS")]
     TooFine(String),
-    /// Does not fit.
+    /// The amount overflows a `u64`.
     #[error("amount `{0}` is more than 18446744073709.551615 FTNS")]
     TooLarge(String),
 }
 
 impl Uftns {
-    /// Nothing.
+    /// The zero amount.
     pub const ZERO: Self = Self(0);
-    /// Millionths in one FTNS.
+    /// Number of uFTNS in one FTNS.
     pub const PER_FTNS: u64 = 1_000_000;
-    /// As decimal places.
+    /// Number of decimal places.
     const PLACES: u8 = 6;
 
-    /// So many whole FTNS, at most what fits.
+    /// Creates an amount from whole FTNS, saturating on overflow.
     #[must_use]
     pub const fn ftns(whole: u64) -> Self {
         Self(whole.saturating_mul(Self::PER_FTNS))
     }
 
-    /// Sum, or nothing when it does not fit.
+    /// Returns the sum, or `None` on overflow.
     #[must_use]
     pub const fn checked_add(self, other: Self) -> Option<Self> {
         match self.0.checked_add(other.0) {
@@ -63,7 +64,7 @@ impl Uftns {
         }
     }
 
-    /// Difference, or nothing when it would be negative.
+    /// Returns the difference, or `None` if it would be negative.
     #[must_use]
     pub const fn checked_sub(self, other: Self) -> Option<Self> {
         match self.0.checked_sub(other.0) {
@@ -72,7 +73,7 @@ impl Uftns {
         }
     }
 
-    /// So many times this, or nothing when it does not fit.
+    /// Returns the product, or `None` on overflow.
     #[must_use]
     pub const fn checked_mul(self, times: u64) -> Option<Self> {
         match self.0.checked_mul(times) {
@@ -81,7 +82,7 @@ impl Uftns {
         }
     }
 
-    /// Whether it is nothing.
+    /// Returns whether the amount is zero.
     #[must_use]
     pub const fn is_zero(self) -> bool {
         self.0 == 0
@@ -112,21 +113,21 @@ impl FromStr for Uftns {
     }
 }
 
-/// Why a text is no decimal number of so many places.
+/// Error parsing a fixed-point decimal number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DecimalError {
-    /// Not digits, with at most one point among them.
+    /// The text is not digits with at most one decimal point.
     Malformed,
-    /// More places than there are.
+    /// The number has too many decimal places.
     TooFine,
-    /// More than fits.
+    /// The number overflows a `u64`.
     TooLarge,
 }
 
-/// A decimal number, counted in units of the last of so many places; nothing is rounded.
+/// Parses a decimal number as an integer scaled by 10^`places`. Never rounds.
 ///
 /// # Errors
-/// [`DecimalError`].
+/// Returns a [`DecimalError`] if the text is malformed, too precise or too large.
 pub fn decimal(text: &str, places: u8) -> Result<u64, DecimalError> {
     let places = usize::from(places);
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,10 +1,10 @@
-//! What agents can do.
+//! Agent capabilities.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A set of abilities, one a bit.
+/// A bit set of agent capabilities.
 #[derive(
     Debug,
     Clone,
@@ -26,21 +26,21 @@ pub struct Capabilities(pub u64);
 impl Capabilities {
     /// Reads sensors.
     pub const SENSE: Self = Self(1);
-    /// Moves something in the world.
+    /// Controls physical actuators.
     pub const ACTUATE: Self = Self(1 << 1);
-    /// Runs wasm tasks.
+    /// Runs WebAssembly tasks.
     pub const COMPUTE: Self = Self(1 << 2);
     /// Runs a language model.
     pub const INFER: Self = Self(1 << 3);
-    /// Keeps data.
+    /// Stores data.
     pub const STORE: Self = Self(1 << 4);
-    /// Forwards for others.
+    /// Relays traffic for others.
     pub const RELAY: Self = Self(1 << 5);
-    /// A person who reviews.
+    /// Provides human review.
     pub const REVIEW: Self = Self(1 << 6);
-    /// Runs a program of its owner's.
+    /// Runs a program supplied by its owner.
     pub const RUN: Self = Self(1 << 7);
-    /// Lives outside its node: a program, a model or a person that was attached to it.
+    /// Runs outside its node, as an attached program, model or person.
     pub const ATTACHED: Self = Self(1 << 8);
 
     const NAMES: [(Self, &'static str); 9] = [
@@ -55,37 +55,37 @@ impl Capabilities {
         (Self::ATTACHED, "attached"),
     ];
 
-    /// Both together.
+    /// Returns the union of two sets.
     #[must_use]
     pub const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// Whether it has all of these.
+    /// Returns whether this set includes all of `other`.
     #[must_use]
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }
 
-    /// The names of those that have one.
+    /// Returns the names of the known capabilities in the set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         Self::NAMES.into_iter().filter(move |(bit, _)| self.contains(*bit)).map(|(_, name)| name)
     }
 
-    /// Every one that has a name.
+    /// The set of all known capabilities.
     pub const ALL: Self = Self((1 << 9) - 1);
 
-    /// Whether each of them has a name.
+    /// Returns whether the set contains only known capabilities.
     pub(crate) const fn is_known(self) -> bool {
         Self::ALL.contains(self)
     }
 
-    /// Each of them, those that have a name.
+    /// Iterates over the known capabilities in the set.
     pub(crate) fn each(self) -> impl Iterator<Item = Self> {
         Self::NAMES.into_iter().map(|(bit, _)| bit).filter(move |bit| self.contains(*bit))
     }
 
-    /// The ability of this name.
+    /// Looks up a capability by name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::NAMES.into_iter().find(|(_, known)| *known == name).map(|(bit, _)| bit)

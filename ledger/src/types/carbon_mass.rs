@@ -1,38 +1,38 @@
-//! Masses of carbon as people write them.
+//! Parsing and formatting of carbon masses with units.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::{DecimalError, decimal};
 
-/// A unit, and how many decimal places it has down to a microgram; `g` ends the names of others and comes last.
+/// The units, each with its size in micrograms as a power of ten. `g` comes last because it is a suffix of other units.
 const UNITS: [(&str, u8); 5] = [("t", 12), ("kg", 9), ("mg", 3), ("ug", 0), ("g", 6)];
 /// Micrograms in a gram.
 const UG_PER_G: u64 = 1_000_000;
 
-/// A mass of CO2e in micrograms, written as a decimal number and one of t, kg, g, mg, ug; nothing is rounded.
+/// A mass of CO2e in micrograms. Its text form is an exact decimal number with one of the units t, kg, g, mg, ug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CarbonMass(pub u64);
 
-/// A text that is no mass.
+/// Error parsing or converting a carbon mass.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MassError {
-    /// Not a number with a unit.
+    /// The text is not a number with a unit.
     #[error("`{0}` is not a number with one of the units t, kg, g, mg, ug, such as 2.5g")]
     Form(String),
-    /// Finer than a microgram, or more than fits.
+    /// The mass is finer than a microgram or overflows a `u64`.
     #[error("`{0}` is not a whole number of micrograms up to {max}", max = u64::MAX)]
     Range(String),
-    /// Finer than a gram, or outside its bounds.
-    #[error("{field} is {found}; it is told in whole grams, 1 g to {max_g} g")]
+    /// The mass is not a whole number of grams, or is out of range.
+    #[error("{field} is {found}; it must be in whole grams, 1 g to {max_g} g")]
     WholeGrams { field: &'static str, found: CarbonMass, max_g: u64 },
 }
 
 impl CarbonMass {
-    /// In whole grams.
+    /// Converts the mass to whole grams.
     ///
     /// # Errors
-    /// [`MassError::WholeGrams`] when it is none, not whole, or more than `max_g`.
+    /// Returns [`MassError::WholeGrams`] if it is zero, fractional or more than `max_g`.
     pub const fn whole_g(self, field: &'static str, max_g: u64) -> Result<u64, MassError> {
         let grams = self.0 / UG_PER_G;
         if !self.0.is_multiple_of(UG_PER_G) || grams == 0 || grams > max_g {
@@ -56,7 +56,7 @@ impl FromStr for CarbonMass {
     }
 }
 
-/// Exactly, in the largest unit of which there is one.
+/// Formats the mass exactly, using the largest unit that gives a value of at least 1.
 impl fmt::Display for CarbonMass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fitting = UNITS.iter().filter(|(_, places)| 10_u64.saturating_pow(u32::from(*places)) <= self.0);
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_write_is_read_exactly_or_refused() {
+    fn parses_exactly_or_rejects() {
         for (text, ug) in [
             ("2.5g", 2_500_000),
             ("350kg", 350_000_000_000),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_is_read_again() {
+    fn text_form_round_trips() {
         let powers = (0..64).map(|bit| 1_u64 << bit);
         let decades = (0..20).map(|zeros| 10_u64.pow(zeros));
         for ug in powers.chain(decades).flat_map(|ug| [ug - 1, ug, ug.saturating_mul(25)]).chain([0, u64::MAX]) {

@@ -1,4 +1,4 @@
-//! Names of chains.
+//! Chain ids.
 
 use borsh::{BorshDeserialize, BorshSerialize, io};
 use std::fmt;
@@ -8,23 +8,23 @@ use super::serde_as_text;
 
 const MAX: usize = 32;
 
-/// The name of a chain: 1 to 32 of `a-z`, `0-9` and `-`. Kept inline, so that contexts copy freely.
+/// The name of a chain: 1 to 32 characters from `a-z`, `0-9` and `-`. Stored inline so that it is `Copy`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash)]
 pub struct ChainId {
     bytes: [u8; MAX],
     length: u8,
 }
 
-/// Text that cannot name a chain.
+/// Error parsing a chain id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("chain name `{0}` is not 1 to 32 of a-z, 0-9 and -")]
+#[error("chain name `{0}` must be 1 to 32 characters from a-z, 0-9 and -")]
 pub struct ChainIdError(pub String);
 
 impl ChainId {
-    /// Takes a name.
+    /// Validates a chain name.
     ///
     /// # Errors
-    /// Wrong length or letters.
+    /// Fails if the length or a character is invalid.
     pub fn new(name: &str) -> Result<Self, ChainIdError> {
         let refused = || ChainIdError(name.chars().take(64).collect());
         let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
@@ -39,7 +39,7 @@ impl ChainId {
         Ok(Self { bytes, length })
     }
 
-    /// The name.
+    /// Returns the name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         let bytes = self.bytes.get(..usize::from(self.length)).unwrap_or_default();
@@ -78,8 +78,9 @@ impl BorshDeserialize for ChainId {
         let length = usize::from(u8::deserialize_reader(reader)?);
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
         let mut bytes = [0; MAX];
-        let name =
-            bytes.get_mut(..length).ok_or_else(|| invalid(format!("chain name of {length} bytes, at most {MAX}")))?;
+        let name = bytes
+            .get_mut(..length)
+            .ok_or_else(|| invalid(format!("chain name is {length} bytes, the limit is {MAX}")))?;
         reader.read_exact(name)?;
         let text = std::str::from_utf8(name).map_err(|error| invalid(error.to_string()))?;
         Self::new(text).map_err(|error| invalid(error.to_string()))

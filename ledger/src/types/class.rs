@@ -1,4 +1,4 @@
-//! Classes of agents.
+//! Agent classes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
@@ -6,7 +6,8 @@ use std::str::FromStr;
 
 use super::serde_as_text;
 
-/// What kind of actor an agent is: from A (sensors, microseconds) to F (people, seconds).
+/// An agent's type: A (edge function), B (serverless), C (server or container), D (GPU), E (small local device) or F
+/// (person).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 #[allow(missing_docs)]
 pub enum AgentClass {
@@ -18,7 +19,7 @@ pub enum AgentClass {
     F,
 }
 
-/// Text that is not a class.
+/// Error parsing an agent class.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("class `{0}` is not one of A, B, C, D, E, F")]
 pub struct ClassError(pub String);
@@ -27,7 +28,7 @@ impl AgentClass {
     /// All classes in order.
     pub const ALL: [Self; 6] = [Self::A, Self::B, Self::C, Self::D, Self::E, Self::F];
 
-    /// Its letter.
+    /// Returns the class letter.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

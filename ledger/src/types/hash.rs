@@ -1,4 +1,4 @@
-//! 32 bytes of BLAKE3.
+//! 32-byte BLAKE3 hashes.
 
 use blake3::hazmat::HasherExt;
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -8,10 +8,10 @@ use std::sync::LazyLock;
 
 use super::serde_as_text;
 
-/// A purpose of hashing whose context is hashed once, for what is hashed thousands of times a second.
+/// A precomputed key derivation context, for hashes computed thousands of times per second.
 pub(crate) struct HashContext(LazyLock<[u8; 32]>);
 
-/// Hashes many things of one purpose, one after the other; gives the same as [`Hash::derive`].
+/// A reusable hasher for one context. Gives the same result as [`Hash::derive`].
 pub(crate) struct PurposeHasher(blake3::Hasher);
 
 impl HashContext {
@@ -34,31 +34,31 @@ impl PurposeHasher {
     }
 }
 
-/// A BLAKE3 hash; hexadecimal in text.
+/// A BLAKE3 hash. Its text form is hexadecimal.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub struct Hash(pub [u8; 32]);
 
-/// Text that is not the hexadecimal form of so many bytes.
+/// Error parsing a fixed-length hexadecimal value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not {bytes} bytes in hexadecimal")]
 pub struct HexError {
-    /// What was read.
+    /// The input text.
     pub text: String,
-    /// How many bytes were wanted.
+    /// The expected length in bytes.
     pub bytes: usize,
 }
 
 impl Hash {
-    /// Stands for "nothing": an empty tree.
+    /// The all-zero hash, which represents an empty tree.
     pub const ZERO: Self = Self([0; 32]);
 
-    /// Plain hash of content, for things that are named by what they hold (modules, task inputs).
+    /// Returns the plain BLAKE3 hash, for content-addressed data such as modules and task inputs.
     #[must_use]
     pub fn of(content: &[u8]) -> Self {
         Self(*blake3::hash(content).as_bytes())
     }
 
-    /// Hash of the joined parts under a context of its own, so that no value hashed for one purpose can pass for another.
+    /// Hashes the concatenated parts with domain separation, so that a hash for one purpose is never valid for another.
     #[must_use]
     pub fn derive(context: &str, parts: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key(context);
@@ -68,13 +68,13 @@ impl Hash {
         Self(*hasher.finalize().as_bytes())
     }
 
-    /// The bytes.
+    /// Returns the raw bytes.
     #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// The first eight hexadecimal digits, for lines people read.
+    /// Returns the first eight hexadecimal digits, for display.
     #[must_use]
     pub fn short(&self) -> String {
         let mut text = hex::encode(self.0);
@@ -104,7 +104,7 @@ impl FromStr for Hash {
 
 serde_as_text!(Hash, "pattern": "^[0-9a-f]{64}$");
 
-/// Reads exactly `N` bytes of hexadecimal.
+/// Parses exactly `N` bytes from hexadecimal.
 pub(crate) fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], HexError> {
     let mut bytes = [0; N];
     hex::decode_to_slice(text, &mut bytes)

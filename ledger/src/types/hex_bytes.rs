@@ -1,4 +1,4 @@
-//! Bytes as hexadecimal text, for `#[serde(with = "crate::types::hex_bytes")]`.
+//! Serialises bytes as hexadecimal text. Use with `#[serde(with = "crate::types::hex_bytes")]`.
 
 use serde::{Deserialize, Deserializer, Serializer};
 

@@ -1,4 +1,4 @@
-//! Sequence numbers.
+//! Numeric ids and counters.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,15 +8,15 @@ use std::str::FromStr;
 
 use super::serde_as_text;
 
-/// Text that is not an identifier of this kind.
+/// Error parsing an id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} `{text}` is not {form}")]
 pub struct IdError {
-    /// What it should name.
+    /// The kind of id expected.
     pub kind: &'static str,
-    /// What was read.
+    /// The input text.
     pub text: String,
-    /// How it is written.
+    /// The expected format.
     pub form: &'static str,
 }
 
@@ -31,7 +31,7 @@ macro_rules! number {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The one after it, at most the largest there is.
+            /// Returns the next value, saturating at the maximum.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -58,39 +58,39 @@ macro_rules! number {
 }
 
 number!(
-    /// A node's sequence number on the ledger, from 1, never reused.
+    /// A node's sequential id on the ledger. Starts at 1 and is never reused.
     NodeId, u64, "node"
 );
 number!(
-    /// An agent's sequence number on the ledger, from 1, never reused.
+    /// An agent's sequential id on the ledger. Starts at 1 and is never reused.
     AgentId, u64, "agent"
 );
 number!(
-    /// A sector, from 0.
+    /// A sector id, starting at 0.
     SectorId, u32, "sector"
 );
 number!(
-    /// A proposal's sequence number, from 1.
+    /// A proposal's sequential id, starting at 1.
     ProposalId, u64, "proposal"
 );
 number!(
-    /// A block's position; the first block after genesis is 1.
+    /// A block height. The first block after the genesis has height 1.
     Height, u64, "height"
 );
 number!(
-    /// Counts validator sets.
+    /// An epoch number. It increases with each change of the validator set.
     Epoch, u32, "epoch"
 );
 number!(
-    /// Counts resets of the chain.
+    /// A round number. It increases with each restart of the chain.
     Round, u32, "round"
 );
-/// A cluster by its sector and its index there; shown `sector-index`.
+/// A cluster id: a sector and an index within it, written `sector-index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub struct ClusterId {
-    /// Where it lies.
+    /// The cluster's sector.
     pub sector: SectorId,
-    /// From 0 within the sector.
+    /// Index within the sector, starting at 0.
     pub index: u32,
 }
 

@@ -1,4 +1,4 @@
-//! The words everything else is said in: identifiers, amounts, places.
+//! Basic value types: ids, hashes, amounts, regions and times.
 
 mod account_id;
 mod amount;
@@ -6,12 +6,17 @@ mod capabilities;
 mod carbon_mass;
 mod chain_id;
 mod class;
+pub(crate) mod contribution;
+mod declaration;
+mod elected_role;
+mod energy_source;
 mod hash;
 pub(crate) mod hex_bytes;
 mod ids;
 mod period;
 mod region;
 mod scope;
+mod stake_role;
 mod time;
 mod visible;
 
@@ -21,24 +26,29 @@ pub use capabilities::Capabilities;
 pub use carbon_mass::{CarbonMass, MassError};
 pub use chain_id::{ChainId, ChainIdError};
 pub use class::{AgentClass, ClassError};
+pub use contribution::{Contribution, ContributionError};
+pub use declaration::Declaration;
+pub use elected_role::{ElectedRole, ElectedRoleError};
+pub use energy_source::EnergySource;
 pub use hash::{Hash, HexError};
 pub(crate) use hash::{HashContext, PurposeHasher, parse_hex};
 pub use ids::{AgentId, ClusterId, Epoch, Height, IdError, NodeId, ProposalId, Round, SectorId};
 pub use period::{PERIOD_MS, period_of};
 pub use region::{Region, RegionError};
 pub use scope::{Scope, ScopeError};
+pub use stake_role::{StakeRole, StakeRoleError};
 pub use time::{SpanMs, TimeMs};
 pub use visible::visible;
 
-/// A transaction is named by the hash of its unsigned canonical body.
+/// A transaction id: the hash of the unsigned transaction's canonical encoding.
 pub type TxId = Hash;
-/// A block is named by the hash of its header.
+/// A block id: the hash of the block's header.
 pub type BlockId = Hash;
-/// An escrow is named by the transaction that opened it, so that its opener knows the name beforehand.
+/// An escrow id. It equals the id of the opening transaction, so the opener knows it in advance.
 pub type EscrowId = Hash;
 
-/// Serialises through `Display` and `FromStr`: the same text in JSON, on the command line and in logs. What follows the name
-/// says in JSON Schema which texts there are.
+/// Implements serde through `Display` and `FromStr`, so that JSON, the command line and logs use the same text. The
+/// second argument is the JSON Schema constraint on that text.
 macro_rules! serde_as_text {
     ($name:ty, $keyword:literal: $texts:expr) => {
         impl schemars::JsonSchema for $name {

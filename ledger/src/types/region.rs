@@ -1,4 +1,4 @@
-//! Regions: ISO 3166 alpha-2.
+//! Regions, as ISO 3166 alpha-2 country codes.
 
 use borsh::{BorshDeserialize, BorshSerialize, io};
 use std::fmt;
@@ -6,7 +6,8 @@ use std::str::FromStr;
 
 use super::serde_as_text;
 
-/// The countries there are, each with a space after it, in order: those of the standard, and XK as all statistics have Kosovo.
+/// The valid codes in sorted order, each followed by a space. They are the ISO codes plus XK, the customary code for
+/// Kosovo.
 const COUNTRIES: &str = "\
     AD AE AF AG AI AL AM AO AQ AR AS AT AU AW AX AZ BA BB BD BE BF BG BH BI BJ BL BM BN BO BQ BR BS BT BV BW BY BZ CA CC CD \
     CF CG CH CI CK CL CM CN CO CR CU CV CW CX CY CZ DE DJ DK DM DO DZ EC EE EG EH ER ES ET FI FJ FK FM FO FR GA GB GD GE GF \
@@ -16,13 +17,13 @@ const COUNTRIES: &str = "\
     SJ SK SL SM SN SO SR SS ST SV SX SY SZ TC TD TF TG TH TJ TK TL TM TN TO TR TT TV TW TZ UA UG UM US UY UZ VA VC VE VG VI \
     VN VU WF WS XK YE YT ZA ZM ZW ";
 
-/// A country by its two capital letters.
+/// A country, as a two-letter upper-case code.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize)]
 pub struct Region([u8; 2]);
 
-/// Text that is not a region.
+/// Error parsing a region.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("region `{text}` is no country by its two capital letters (ISO 3166 alpha-2){}", hint(.0), text = .0)]
+#[error("region `{text}` is not a two-letter upper-case country code (ISO 3166 alpha-2){}", hint(.0), text = .0)]
 pub struct RegionError(pub String);
 
 fn hint(text: &str) -> String {
@@ -36,10 +37,10 @@ fn hint(text: &str) -> String {
 }
 
 impl Region {
-    /// Takes the two capital letters of a country.
+    /// Validates a two-letter upper-case country code.
     ///
     /// # Errors
-    /// Anything else.
+    /// Fails if the code is unknown.
     pub fn new(letters: [u8; 2]) -> Result<Self, RegionError> {
         let (countries, _) = COUNTRIES.as_bytes().as_chunks::<3>();
         match countries.binary_search_by_key(&letters, |[first, second, _]| [*first, *second]) {
@@ -48,7 +49,7 @@ impl Region {
         }
     }
 
-    /// Its letters.
+    /// Returns the country code.
     #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn countries_are_taken_and_other_letters_refused_with_what_may_be_meant() {
+    fn accepts_country_codes_and_suggests_corrections() {
         assert_eq!(COUNTRIES.split_whitespace().filter(|code| code.parse::<Region>().is_ok()).count(), 250);
         let said = |text: &str| text.parse::<Region>().unwrap_err().to_string();
         for (text, meant) in [("UK", "GB"), ("EL", "GR"), ("de", "DE")] {

@@ -1,4 +1,4 @@
-//! What a freeze or a thaw reaches.
+//! The scope of a freeze or thaw.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::fmt;
@@ -6,10 +6,10 @@ use std::str::FromStr;
 
 use super::{AgentId, ClusterId, SectorId, serde_as_text};
 
-/// A part of the mesh. Text: `global`, `sector:0`, `cluster:0-2`, `agent:17`.
+/// A part of the mesh, written `global`, `sector:0`, `cluster:0-2` or `agent:17`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub enum Scope {
-    /// Everything.
+    /// The whole mesh.
     Global,
     /// One sector.
     Sector(SectorId),
@@ -19,13 +19,13 @@ pub enum Scope {
     Agent(AgentId),
 }
 
-/// Text that is not a scope.
+/// Error parsing a scope.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("scope `{0}` is not one of global, sector:N, cluster:N-M, agent:N")]
 pub struct ScopeError(pub String);
 
 impl Scope {
-    /// Whether an agent at this place lies within it.
+    /// Returns whether the scope includes this agent in this cluster.
     #[must_use]
     pub fn covers(&self, agent: AgentId, cluster: ClusterId) -> bool {
         match self {

@@ -1,16 +1,19 @@
-//! Instants and lengths of time: machines count milliseconds, people are told dates and hours.
+//! Timestamps and durations in milliseconds, with human-readable formatting.
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Units of a length of time with their milliseconds, longest first.
+/// Duration units and their lengths in milliseconds, longest first.
 const UNITS: [(&str, u64); 4] = [("d", DAY_MS), ("h", 3_600_000), ("min", 60_000), ("s", 1_000)];
 const DAY_MS: u64 = 86_400_000;
 
-/// Block time: milliseconds since the Unix epoch. JSON has the number; as text it is a date and a time in UTC, with `{:#}` to the
-/// millisecond.
+/// Block time in milliseconds since the Unix epoch. It is a number in JSON and displays as a UTC date and time; `{:#}`
+/// adds milliseconds.
 #[derive(
     Debug,
     Clone,
@@ -31,58 +34,39 @@ const DAY_MS: u64 = 86_400_000;
 pub struct TimeMs(pub u64);
 
 impl TimeMs {
-    /// This much later, at most the end of time.
+    /// Adds a duration, saturating on overflow.
     #[must_use]
     pub const fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
     }
 
-    /// Milliseconds since an earlier time, 0 when it is not earlier.
+    /// Returns the milliseconds since `earlier`, or 0 if `earlier` is later.
     #[must_use]
     pub const fn since_ms(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// The day in UTC as `2026-12-01`, by counting whole years and months from 1970.
+    /// Returns the date in UTC, such as `2026-12-01`.
     #[must_use]
     pub fn date(self) -> String {
-        let mut days = self.0.checked_div(DAY_MS).unwrap_or(0);
-        let mut year = 1_970_u64;
-        // Five digits of years are more than any chain lives; hledger reads no more.
-        while year < 99_999 {
-            let length = if is_leap(year) { 366 } else { 365 };
-            match days.checked_sub(length) {
-                Some(rest) => (days, year) = (rest, year.saturating_add(1)),
-                None => break,
-            }
-        }
-        let february = if is_leap(year) { 29 } else { 28 };
-        let mut month = 1_u32;
-        for length in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30] {
-            match days.checked_sub(length) {
-                Some(rest) => (days, month) = (rest, month.saturating_add(1)),
-                None => break,
-            }
-        }
-        format!("{year:04}-{month:02}-{:02}", days.min(30).saturating_add(1))
+        self.utc().date().to_string()
     }
-}
 
-const fn is_leap(year: u64) -> bool {
-    year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
+    /// Returns the calendar date and time in UTC, clamped to the end of the year 9999.
+    fn utc(self) -> DateTime {
+        let timestamp = i64::try_from(self.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        timestamp.map_or(DateTime::MAX, |timestamp| Offset::UTC.to_datetime(timestamp))
+    }
 }
 
 impl fmt::Display for TimeMs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [hour, minute, second] =
-            [3_600_000, 60_000, 1_000].map(|unit_ms| self.0.checked_div(unit_ms).unwrap_or_default());
-        let (hour, minute, second, ms) = (hour % 24, minute % 60, second % 60, self.0 % 1_000);
-        let thousandths = if f.alternate() { format!(".{ms:03}") } else { String::new() };
-        f.pad(&format!("{} {hour:02}:{minute:02}:{second:02}{thousandths} UTC", self.date()))
+        let (utc, decimals) = (self.utc(), if f.alternate() { 3 } else { 0 });
+        f.pad(&format!("{} {:.decimals$} UTC", utc.date(), utc.time()))
     }
 }
 
-/// A length of time in milliseconds. As text it has its two longest units, such as `2 h 5 min`.
+/// A duration in milliseconds. It displays its two largest units, such as `2 h 5 min`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SpanMs(pub u64);
 
@@ -110,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_those_of_the_calendar() {
+    fn dates_match_gregorian_calendar() {
         for (ms, day) in [
             (0, "1970-01-01"),
             (951_782_400_000, "2000-02-29"),
@@ -125,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn people_read_dates_and_programs_numbers() {
+    fn displays_as_date_and_serialises_as_number() {
         let time = TimeMs(1_797_726_330_794);
         assert_eq!(time.to_string(), "2026-12-20 00:25:30 UTC");
         assert_eq!(format!("{time:#}"), "2026-12-20 00:25:30.794 UTC");
@@ -134,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_have_their_two_longest_units() {
+    fn duration_shows_two_largest_units() {
         let told = |ms| SpanMs(ms).to_string();
         assert_eq!([told(0), told(999), told(9_999)], ["0 ms", "999 ms", "9 s"]);
         assert_eq!([told(250_000), told(60_500), told(7_500_000)], ["4 min 10 s", "1 min", "2 h 5 min"]);

@@ -1,5 +1,5 @@
-//! The accounts of a block while it is carried out: each is read and decoded once, changed in place, and put back when the
-//! transaction that changed it is refused.
+//! The account cache of an executing block. Each account is decoded once and modified in place. An undo log rolls back
+//! rejected transactions.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,46 +10,46 @@ use crate::records::Account;
 use crate::state::{ChangeSet, StateError, StateRead, decode_record, keyspace, read};
 use crate::types::{AccountId, Uftns};
 
-/// An account that was read or made in this block.
+/// An account read or created by the current block.
 #[derive(Debug, Clone)]
-struct Held {
+struct CachedAccount {
     id: AccountId,
-    /// Nothing when there is none.
+    /// `None` if the account does not exist.
     account: Option<Account>,
-    /// Free and bonded before the block.
+    /// Balance and stake before the block.
     before: [Uftns; 2],
-    /// The transaction that changed it last; nothing while it is as it was before the block.
+    /// Serial number of the transaction that last modified it, or `None` if it is unmodified.
     changed_by: Option<u64>,
 }
 
-impl Held {
+impl CachedAccount {
     fn new(id: AccountId, account: Option<Account>) -> Self {
         let before = account.as_ref().map_or([Uftns::ZERO; 2], amounts);
         Self { id, account, before, changed_by: None }
     }
 }
 
-/// Free and bonded.
+/// Returns the balance and the stake.
 const fn amounts(account: &Account) -> [Uftns; 2] {
     [account.balance, account.stake]
 }
 
-/// Accounts at hand. Most of a block's work is on them, and mostly on the one that was asked for just before.
+/// The account cache. Most accesses in a block are to accounts, usually to the most recently used one.
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
     places: BTreeMap<AccountId, usize>,
-    held: Vec<Held>,
-    /// Where the running transaction's account stands, which is asked for again and again.
+    held: Vec<CachedAccount>,
+    /// The current sender and its cache index, as a fast path for repeated lookups.
     own: Option<(AccountId, usize)>,
-    /// What accounts were before the running transaction, in the order it changed them; nothing for those that are as they were
-    /// before the block, which are read anew when they are needed again.
-    undo: Vec<(usize, Option<Held>)>,
-    /// Counts transactions and whatever else is kept or forgotten as a whole.
+    /// Undo log of the current transaction. `None` marks an account that was unmodified before the transaction. A
+    /// rollback evicts such an account from the cache, and it is reloaded when needed.
+    undo: Vec<(usize, Option<CachedAccount>)>,
+    /// Serial number of the uncommitted changes. It increases with each commit or rollback.
     serial: u64,
 }
 
 impl Accounts {
-    /// Reads those of these accounts that are not at hand, all at once.
+    /// Loads the uncached accounts among `ids` in one batch.
     pub(crate) fn fetch(&mut self, base: &dyn StateRead, mut ids: Vec<AccountId>) -> Result<(), StateError> {
         ids.sort_unstable();
         ids.dedup();
@@ -57,12 +57,12 @@ impl Accounts {
         let keys: Vec<[u8; 21]> = ids.iter().map(keyspace::account).collect();
         let views: Vec<&[u8]> = keys.iter().map(<[u8; 21]>::as_slice).collect();
         let first = self.held.len();
-        self.held.extend(ids.iter().map(|id| Held::new(*id, None)));
+        self.held.extend(ids.iter().map(|id| CachedAccount::new(*id, None)));
         let mut damaged = Ok(());
         base.view_many(&views, &mut |at, bytes| {
             let (Some(key), Some(held)) = (keys.get(at), self.held.get_mut(first.saturating_add(at))) else { return };
             match decode_record(key, bytes) {
-                Ok(account) => *held = Held::new(held.id, Some(account)),
+                Ok(account) => *held = CachedAccount::new(held.id, Some(account)),
                 Err(error) => damaged = Err(error),
             }
         })?;
@@ -88,20 +88,20 @@ impl Accounts {
             Entry::Vacant(place) => {
                 let account = read(base, &keyspace::account(id))?;
                 let at = *place.insert(self.held.len());
-                self.held.push(Held::new(*id, account));
+                self.held.push(CachedAccount::new(*id, account));
                 Ok(at)
             }
         }
     }
 
-    /// Has a transaction's account at hand from now on.
+    /// Caches the sender of the next transaction.
     pub(crate) fn begin(&mut self, base: &dyn StateRead, own: &AccountId) -> Result<(), StateError> {
         self.own = Some((*own, self.place(base, own)?));
         Ok(())
     }
 
-    /// An account as it is now, without a copy where it is at hand.
-    pub(crate) fn look<'a>(
+    /// Returns an account's current state, without copying it if it is cached.
+    pub(crate) fn peek_account<'a>(
         &'a self,
         base: &dyn StateRead,
         id: &AccountId,
@@ -112,21 +112,23 @@ impl Accounts {
         }
     }
 
-    /// An account to be changed in place; made when missing.
+    /// Returns an account for modification, creating it if it is missing.
     pub(crate) fn change(&mut self, base: &dyn StateRead, id: &AccountId) -> Result<&mut Account, StateError> {
         self.change_at(base, id, true)
     }
 
-    /// As [`Accounts::change`], for what is kept whatever becomes of the transaction: what was before is not remembered, so nothing
-    /// may be forgotten between this and the next [`Accounts::keep`].
-    pub(crate) fn change_for_good(&mut self, base: &dyn StateRead, id: &AccountId) -> Result<&mut Account, StateError> {
+    /// Like [`Accounts::change`], but without an undo entry, for changes that survive a rejection. Do not roll back
+    /// before the next [`Accounts::keep`].
+    pub(crate) fn change_no_undo(&mut self, base: &dyn StateRead, id: &AccountId) -> Result<&mut Account, StateError> {
         self.change_at(base, id, false)
     }
 
     fn change_at(&mut self, base: &dyn StateRead, id: &AccountId, undo: bool) -> Result<&mut Account, StateError> {
         let place = self.place(base, id)?;
-        let lost =
-            || StateError::Corrupt { key: hex::encode(keyspace::account(id)), reason: "its place is lost".into() };
+        let lost = || StateError::Corrupt {
+            key: hex::encode(keyspace::account(id)),
+            reason: "the account is missing from the cache".into(),
+        };
         let held = self.held.get_mut(place).ok_or_else(lost)?;
         if held.changed_by != Some(self.serial) {
             if undo {
@@ -137,13 +139,13 @@ impl Accounts {
         Ok(held.account.get_or_insert_default())
     }
 
-    /// Keeps what was done since the last time.
+    /// Commits the changes since the last commit or rollback.
     pub(crate) fn keep(&mut self) {
         self.undo.clear();
         self.serial = self.serial.saturating_add(1);
     }
 
-    /// Forgets it.
+    /// Rolls back the changes since the last commit or rollback.
     pub(crate) fn forget(&mut self) {
         self.own = None;
         while let Some((place, before)) = self.undo.pop() {
@@ -158,13 +160,13 @@ impl Accounts {
         self.serial = self.serial.saturating_add(1);
     }
 
-    /// The accounts the block changed, in the order it first met them.
+    /// Iterates over the modified accounts, in the order they were cached.
     pub(crate) fn changed(&mut self) -> impl Iterator<Item = (&AccountId, &mut Account)> {
         let changed = self.held.iter_mut().filter(|held| held.changed_by.is_some());
         changed.filter_map(|held| Some((&held.id, held.account.as_mut()?)))
     }
 
-    /// How much more is free and bonded in all of them than before the block.
+    /// Returns the net change in balances and stakes since the start of the block.
     pub(crate) fn moved(&self) -> [i128; 2] {
         let changed = self.held.iter().filter(|held| held.changed_by.is_some());
         changed.fold([0; 2], |moved, held| {
@@ -178,15 +180,15 @@ impl Accounts {
         })
     }
 
-    /// Their records as they are to be written.
+    /// Encodes the modified accounts as a change set.
     pub(crate) fn records(&self) -> ChangeSet {
         let in_order = self.places.values().filter_map(|place| self.held.get(*place));
         let changed = in_order.filter(|held| held.changed_by.is_some());
         let mut bytes = Vec::new();
-        let record = |held: &Held| {
+        let record = |held: &CachedAccount| {
             bytes.clear();
             encode_into(held.account.as_ref()?, &mut bytes);
-            // A copy has the size of the record; they live as long as the block is not final.
+            // Clone to get an allocation of the exact size, because the bytes stay in memory until the block is final.
             Some((keyspace::account(&held.id).to_vec(), Some(bytes.clone())))
         };
         changed.filter_map(record).collect()

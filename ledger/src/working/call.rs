@@ -1,14 +1,14 @@
-//! What an operation knows about the transaction that carries it.
+//! The transaction context of an operation.
 
 use crate::signing::KeyedSignature;
 use crate::types::{AccountId, TxId};
 
-/// What an operation knows about the transaction that carries it.
+/// The enclosing transaction's details, as visible to an operation.
 pub(crate) struct Call<'a> {
     pub(crate) account: AccountId,
     pub(crate) id: TxId,
-    /// Who pays the fee instead.
+    /// The sponsor that pays the fee, if any.
     pub(crate) sponsor: Option<AccountId>,
-    /// Of the account's keys and, where they sign too, of operators; all of them hold.
+    /// The verified signatures of the account's keys and of any operators.
     pub(crate) signatures: &'a [KeyedSignature],
 }

@@ -1,13 +1,12 @@
-//! Money that is minted, and money that is set aside: locked for a purpose, bonded, or taken as a penalty. Totals follow with every
-//! move.
+//! Minting, locking, bonding and slashing of tokens. Each operation also updates the running totals.
 
 use crate::rejection::Rejection;
 use crate::types::{AccountId, Uftns};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-impl Working<'_> {
-    /// Mints for an account what is asked, as far as the supply cap leaves room; gives what was minted.
-    pub(crate) fn mint(&mut self, to: &AccountId, asked: Uftns) -> Result<Uftns, Stop> {
+impl WorkingState<'_> {
+    /// Mints up to `asked` for an account, limited by the supply cap. Returns the amount minted.
+    pub(crate) fn mint(&mut self, to: &AccountId, asked: Uftns) -> Result<Uftns, ExecError> {
         let totals = &mut self.globals_mut().totals;
         let below_cap = Uftns(totals.supply_cap.0.saturating_sub(totals.minted.0));
         let amount = asked.min(below_cap);
@@ -16,34 +15,34 @@ impl Working<'_> {
         Ok(amount)
     }
 
-    /// Takes from a free balance into a record of the caller's.
-    pub(crate) fn lock(&mut self, from: &AccountId, amount: Uftns) -> Result<(), Stop> {
+    /// Moves free balance into the locked total. The caller stores the amount in its own record.
+    pub(crate) fn lock(&mut self, from: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         self.debit(from, amount)?;
         self.count_locked(amount)
     }
 
-    /// Gives back what a record of the caller's held.
-    pub(crate) fn unlock(&mut self, to: &AccountId, amount: Uftns) -> Result<(), Stop> {
+    /// Moves locked funds to an account's free balance. The caller updates its own record.
+    pub(crate) fn unlock(&mut self, to: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         self.uncount_locked(amount)?;
         self.credit(to, amount)
     }
 
-    /// Counts money that a record takes over from a pool.
-    pub(crate) fn count_locked(&mut self, amount: Uftns) -> Result<(), Stop> {
+    /// Adds to the locked total. Call it when funds move from a pool into a record.
+    pub(crate) fn count_locked(&mut self, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.globals_mut().totals;
         totals.escrows = totals.escrows.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
-    /// Counts money that leaves a record for a pool.
-    pub(crate) fn uncount_locked(&mut self, amount: Uftns) -> Result<(), Stop> {
+    /// Subtracts from the locked total. Call it when funds leave a record.
+    pub(crate) fn uncount_locked(&mut self, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.globals_mut().totals;
         totals.escrows = totals.escrows.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
         Ok(())
     }
 
-    /// Moves from free to bonded; the account's voting weight stays.
-    pub(crate) fn bond(&mut self, id: &AccountId, amount: Uftns) -> Result<(), Stop> {
+    /// Moves free balance to stake. The voting weight is unchanged.
+    pub(crate) fn bond(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let account = self.account_mut(id)?;
         let overdrawn = Rejection::Overdrawn { needed: amount, balance: account.balance };
         account.balance = account.balance.checked_sub(amount).ok_or(overdrawn)?;
@@ -54,8 +53,8 @@ impl Working<'_> {
         Ok(())
     }
 
-    /// Moves from bonded to free.
-    pub(crate) fn unbond(&mut self, id: &AccountId, amount: Uftns) -> Result<(), Stop> {
+    /// Moves stake to free balance.
+    pub(crate) fn unbond(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let account = self.account_mut(id)?;
         account.stake = account.stake.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
         account.balance = account.balance.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
@@ -65,8 +64,14 @@ impl Working<'_> {
         Ok(())
     }
 
-    /// Takes from what is bonded: `reward` of it to whoever proved the offence, the rest is burned.
-    pub(crate) fn slash(&mut self, id: &AccountId, amount: Uftns, reward: Uftns, to: &AccountId) -> Result<(), Stop> {
+    /// Slashes `amount` of stake, pays `reward` of it to `to`, and burns the rest.
+    pub(crate) fn slash(
+        &mut self,
+        id: &AccountId,
+        amount: Uftns,
+        reward: Uftns,
+        to: &AccountId,
+    ) -> Result<(), ExecError> {
         let (height, (oldest, newest)) = (self.height, self.globals().snapshots());
         let account = self.account_mut(id)?;
         account.checkpoint(height, oldest, newest);

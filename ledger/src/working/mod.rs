@@ -1,12 +1,13 @@
-//! The state while a block is carried out: decoded accounts and raw changes, in two layers (block, transaction).
+//! The working state of an executing block: cached accounts and pending writes. Writes go to a transaction layer, and a
+//! commit merges that layer into the block layer.
 
 mod accounts;
 mod call;
+mod error;
 mod funds;
-mod stop;
 
 pub(crate) use call::Call;
-pub(crate) use stop::Stop;
+pub(crate) use error::ExecError;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use std::borrow::Cow;
@@ -25,21 +26,22 @@ use crate::state::{
 use crate::types::{AccountId, Epoch, Height, TimeMs, Uftns};
 use accounts::Accounts;
 
-/// What stays as it is during a block, but for parameters.
+/// Chain data that is constant during a block, except for the parameters.
 #[derive(Debug, Clone)]
 pub(crate) struct Chain {
     pub(crate) context: ChainContext,
     pub(crate) epoch: Epoch,
     pub(crate) validators: ValidatorSet,
-    /// Of the block after this one, if they are others.
+    /// The validator set of the next block, or `None` if it is unchanged.
     pub(crate) next_validators: Option<ValidatorSet>,
     pub(crate) operators: Operators,
     pub(crate) parameters: Parameters,
-    /// The same for all transactions of the block.
+    /// The base fee for all transactions in the block.
     pub(crate) base_fee: BaseFee,
 }
 
-/// Accounts read ahead, at most: all of a block of single payments. A block of batches may name a hundred times as many.
+/// Maximum number of accounts to prefetch. This covers a full block of single transfers. A block of batch transfers may
+/// refer to 100 times as many accounts.
 const MAX_FETCHED: usize = 4_000;
 
 #[derive(Debug, Clone)]
@@ -48,8 +50,8 @@ struct Layer {
     globals: Globals,
 }
 
-/// State under execution.
-pub(crate) struct Working<'a> {
+/// A transactional overlay over the parent state, used while a block executes.
+pub(crate) struct WorkingState<'a> {
     base: &'a dyn StateRead,
     pub(crate) tip: Tip,
     pub(crate) chain: Chain,
@@ -63,7 +65,7 @@ pub(crate) struct Working<'a> {
     opening: Totals,
 }
 
-impl<'a> Working<'a> {
+impl<'a> WorkingState<'a> {
     pub(crate) fn open(base: &'a dyn StateRead, height: Height, now: TimeMs) -> Result<Self, StateError> {
         let globals: Globals = read_or_corrupt(base, keyspace::GLOBALS)?;
         let layer = Layer { raw: ChangeSet::new(), globals };
@@ -94,9 +96,9 @@ impl<'a> Working<'a> {
         })
     }
 
-    /// Keeps what was done since the last commit or abort.
+    /// Commits the changes since the last commit or abort.
     pub(crate) fn commit(&mut self) {
-        // `append` would walk the whole block's map for each transaction.
+        // Use `extend`, because `append` would traverse the whole block's map for each transaction.
         if !self.tx.raw.is_empty() {
             self.block.raw.extend(std::mem::take(&mut self.tx.raw));
         }
@@ -104,14 +106,14 @@ impl<'a> Working<'a> {
         self.accounts.keep();
     }
 
-    /// Forgets it.
+    /// Rolls back the changes since the last commit or abort.
     pub(crate) fn abort(&mut self) {
         self.tx.raw.clear();
         self.tx.globals.clone_from(&self.block.globals);
         self.accounts.forget();
     }
 
-    /// Everything that was kept, as it is to be written.
+    /// Returns all committed changes as a change set.
     pub(crate) fn into_changes(self) -> ChangeSet {
         let mut changes = self.accounts.records();
         changes.extend(self.block.raw);
@@ -119,32 +121,33 @@ impl<'a> Working<'a> {
         changes
     }
 
-    /// What of it are neither accounts nor chain-wide figures.
-    pub(crate) const fn kept_records(&self) -> &ChangeSet {
+    /// Returns the committed changes, excluding accounts and globals.
+    pub(crate) const fn committed_records(&self) -> &ChangeSet {
         &self.block.raw
     }
 
-    /// How much more is free and bonded in all accounts than before the block.
+    /// Returns the net change in balances and stakes since the start of the block.
     pub(crate) fn moved(&self) -> [i128; 2] {
         self.accounts.moved()
     }
 
-    /// The state before the block.
+    /// Returns the state before the block.
     pub(crate) const fn base(&self) -> &'a dyn StateRead {
         self.base
     }
 
-    /// Totals before the block.
+    /// Returns the totals before the block.
     pub(crate) const fn opening(&self) -> &Totals {
         &self.opening
     }
 
-    /// An account as it was before the block.
+    /// Reads an account as it was before the block.
     pub(crate) fn before(&self, id: &AccountId) -> Result<Option<Account>, StateError> {
         read(self.base, &keyspace::account(id))
     }
 
-    /// The accounts the block changed, to be changed once more for good, and the quarter whose sums they are part of.
+    /// Returns the current quarter's totals and the accounts that the block modified. Changes made to these accounts
+    /// bypass the undo log.
     pub(crate) fn changed_accounts(&mut self) -> (&mut Quarter, impl Iterator<Item = (&AccountId, &mut Account)>) {
         (&mut self.tx.globals.quarter, self.accounts.changed())
     }
@@ -174,11 +177,11 @@ impl<'a> Working<'a> {
         self.get(key)?.map(|bytes| decode_record(key, &bytes)).transpose()
     }
 
-    /// Reads a record that another one refers to.
+    /// Reads a record that must exist because another record refers to it.
     pub(crate) fn must_read<T: BorshDeserialize + BorshSerialize>(&self, key: &[u8]) -> Result<T, StateError> {
         self.read(key)?.ok_or_else(|| StateError::Corrupt {
             key: hex::encode(key),
-            reason: "it is referred to and missing".into(),
+            reason: "a referenced record is missing".into(),
         })
     }
 
@@ -198,47 +201,49 @@ impl<'a> Working<'a> {
         self.write(keyspace::due(at, due), &());
     }
 
-    // Accounts and money. Every change of a balance goes through here, so that totals and checkpoints follow.
+    // Accounts and funds. All balance changes go through these methods, which update the totals and the voting-weight
+    // history.
 
     pub(crate) fn account(&self, id: &AccountId) -> Result<Option<Account>, StateError> {
-        Ok(self.look(id)?.map(Cow::into_owned))
+        Ok(self.peek_account(id)?.map(Cow::into_owned))
     }
 
-    /// As [`Working::account`], without a copy where the account is at hand.
-    pub(crate) fn look(&self, id: &AccountId) -> Result<Option<Cow<'_, Account>>, StateError> {
-        self.accounts.look(self.base, id)
+    /// Like [`WorkingState::account`], but does not copy a cached account.
+    pub(crate) fn peek_account(&self, id: &AccountId) -> Result<Option<Cow<'_, Account>>, StateError> {
+        self.accounts.peek_account(self.base, id)
     }
 
-    /// Whether an account's region is attested and in the access list.
+    /// Returns whether an account's region is attested and in the access list.
     pub(crate) fn has_access(&self, id: &AccountId) -> Result<bool, StateError> {
         let regions: Regions = self.must_read(keyspace::REGIONS)?;
-        let account = self.look(id)?;
+        let account = self.peek_account(id)?;
         let region = account.and_then(|account| account.attested_region());
         Ok(region.is_some_and(|region| regions.access_list.contains(&region)))
     }
 
-    /// Has these accounts at hand, which takes less time than to read each when it is needed; of very many, the first.
+    /// Prefetches up to `MAX_FETCHED` accounts, which is faster than reading them one by one.
     pub(crate) fn fetch(&mut self, ids: impl Iterator<Item = AccountId>) -> Result<(), StateError> {
         self.accounts.fetch(self.base, ids.take(MAX_FETCHED).collect())
     }
 
-    /// Has the account of a transaction at hand, which is asked for again and again.
+    /// Caches a transaction's sender, which is accessed repeatedly.
     pub(crate) fn begin(&mut self, own: &AccountId) -> Result<(), StateError> {
         self.accounts.begin(self.base, own)
     }
 
-    /// An account to be changed in place; made when missing. Its balance is not to be changed: totals would not follow.
+    /// Returns an account for modification, creating it if it is missing. Do not change its balance: the totals would
+    /// not be updated.
     pub(crate) fn account_mut(&mut self, id: &AccountId) -> Result<&mut Account, StateError> {
         self.accounts.change(self.base, id)
     }
 
-    /// As [`Working::account_mut`], for what holds whatever becomes of the transaction.
-    pub(crate) fn account_for_good(&mut self, id: &AccountId) -> Result<&mut Account, StateError> {
-        self.accounts.change_for_good(self.base, id)
+    /// Like [`WorkingState::account_mut`], for changes that survive a rejection.
+    pub(crate) fn account_mut_no_undo(&mut self, id: &AccountId) -> Result<&mut Account, StateError> {
+        self.accounts.change_no_undo(self.base, id)
     }
 
-    /// Adds to an account, which is created when missing.
-    pub(crate) fn credit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), Stop> {
+    /// Adds to an account's balance, creating the account if it is missing.
+    pub(crate) fn credit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let totals = &mut self.tx.globals.totals;
         totals.balances = totals.balances.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
         let (height, (oldest, newest)) = (self.height, self.tx.globals.snapshots());
@@ -248,10 +253,10 @@ impl<'a> Working<'a> {
         Ok(())
     }
 
-    /// Takes from an account that has it.
-    pub(crate) fn debit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), Stop> {
+    /// Subtracts from an account's balance, or rejects an overdraft.
+    pub(crate) fn debit(&mut self, id: &AccountId, amount: Uftns) -> Result<(), ExecError> {
         let (height, (oldest, newest)) = (self.height, self.tx.globals.snapshots());
-        // Whoever is refused forgets what it did, a record made here included.
+        // If the debit is rejected, the rollback also removes an account created here.
         let account = self.account_mut(id)?;
         let balance = account.balance;
         let overdrawn = || Rejection::Overdrawn { needed: amount, balance };
@@ -263,13 +268,13 @@ impl<'a> Working<'a> {
         Ok(())
     }
 
-    pub(crate) fn keep_weight(&self, account: &mut Account) {
+    pub(crate) fn save_voting_weight(&self, account: &mut Account) {
         let (oldest, newest) = self.tx.globals.snapshots();
         account.checkpoint(self.height, oldest, newest);
     }
 
-    /// Takes a fee: half is burned (rounded up), half is collected for the proposer.
-    pub(crate) fn take_fee(&mut self, payer: &AccountId, fee: Uftns) -> Result<(), Stop> {
+    /// Charges a fee. Half is burned (rounded up) and half is collected for the proposer.
+    pub(crate) fn take_fee(&mut self, payer: &AccountId, fee: Uftns) -> Result<(), ExecError> {
         if fee.is_zero() {
             return Ok(());
         }
@@ -282,16 +287,16 @@ impl<'a> Working<'a> {
         Ok(())
     }
 
-    /// Sets the price of the next block by the weight of this one.
+    /// Sets the next block's base fee from this block's weight.
     pub(crate) fn move_base_fee(&mut self, weight: u64) {
         let next = self.chain.base_fee.after(weight, &self.chain.parameters);
-        // A price that never left its floor needs no record.
+        // Write only on a change. No record is stored until the fee first rises above its minimum.
         if next != self.chain.base_fee {
             self.write(keyspace::BASE_FEE.to_vec(), &next);
         }
     }
 
-    /// Hands out what was collected for the proposer.
+    /// Returns and resets the fees collected for the proposer.
     pub(crate) const fn take_proposer_fees(&mut self) -> Uftns {
         std::mem::replace(&mut self.proposer_fees, Uftns::ZERO)
     }

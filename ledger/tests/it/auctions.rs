@@ -47,11 +47,11 @@ fn closed(world: &mut World) -> DueEvent {
 }
 
 #[test]
-fn the_cheapest_with_its_carbon_wins_and_alone_is_paid() {
+fn lowest_cost_including_carbon_wins() {
     let mut world = mesh(World::new());
     let opener = world.balance(&id_of(&alice()));
     let auction = open(&mut world);
-    // Node 1 is dearer by itself, but the other's carbon costs more than the difference: 0.1 FTNS a gram.
+    // Node 1 bids a higher price, but at 0.1 FTNS per gram, node 2's extra carbon costs more than the difference.
     for (who, price, carbon) in [(key(1), 6_000, 10_000), (key(2), 5_500, 20_000)] {
         assert!(seal(&mut world, &who, auction, price, carbon).is_executed());
     }
@@ -64,7 +64,7 @@ fn the_cheapest_with_its_carbon_wins_and_alone_is_paid() {
     assert!(reveal(&mut world, &key(2), auction, 5_500, 20_000).is_executed());
     let event = closed(&mut world);
     assert_eq!(event, DueEvent::AuctionClosed { auction, winner: Some(id_of(&key(1))), price: Uftns(6_000) });
-    // Bob never opened: his bond is the treasury's, and his name suffers.
+    // Bob never revealed his bid, so his bond goes to the treasury and he loses reputation.
     assert_eq!(query::totals(&world.state).unwrap().treasury, Uftns(BOND));
     assert_eq!(world.balance(&id_of(&bob())), lazy - BOND - 30);
     assert_eq!(query::reputation(&world.state, &id_of(&bob())).unwrap().unwrap().score, 480);
@@ -79,7 +79,7 @@ fn the_cheapest_with_its_carbon_wins_and_alone_is_paid() {
 }
 
 #[test]
-fn an_order_pays_its_winner_alone() {
+fn only_auction_winner_is_paid() {
     let mut world = mesh(World::new());
     let auction = open(&mut world);
     seal(&mut world, &key(2), auction, 5_000, 0);
@@ -92,29 +92,23 @@ fn an_order_pays_its_winner_alone() {
 }
 
 #[test]
-fn bids_are_sealed_once_opened_once_and_not_copied() {
+fn bids_cannot_be_repeated_or_copied() {
     let mut world = World::new();
     let auction = open(&mut world);
     assert!(matches!(seal(&mut world, &alice(), auction, 1, 0).rejection(), Some(Rejection::SelfReference(_))));
-    assert!(matches!(seal(&mut world, &key(2), Hash::ZERO, 1, 0).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(seal(&mut world, &key(2), Hash::ZERO, 1, 0).rejection(), Some(Rejection::Unknown(_))));
     assert!(seal(&mut world, &key(2), auction, 9_000, 5).is_executed());
     assert!(matches!(seal(&mut world, &key(2), auction, 8_000, 5).rejection(), Some(Rejection::AlreadyDone(_))));
-    // Bob repeats what key 2 sealed; it opens for nobody but key 2.
+    // Bob copies the sealed bid of key 2. The hash includes the bidder, so only key 2 can reveal it.
     let copied = sealed_bid(&auction, &id_of(&key(2)), Uftns(9_000), 5, &SALT);
     assert!(world.one(&bob(), Operation::SealBid(SealBid { auction, sealed: copied })).is_executed());
     world.run(10_000, vec![]);
     assert!(matches!(seal(&mut world, &key(3), auction, 1, 0).rejection(), Some(Rejection::DeadlinePassed { .. })));
-    assert!(matches!(
-        reveal(&mut world, &bob(), auction, 9_000, 5).rejection(),
-        Some(Rejection::ReceiptMismatch { .. })
-    ));
-    assert!(matches!(
-        reveal(&mut world, &key(2), auction, 9_001, 5).rejection(),
-        Some(Rejection::ReceiptMismatch { .. })
-    ));
+    assert!(matches!(reveal(&mut world, &bob(), auction, 9_000, 5).rejection(), Some(Rejection::BidMismatch { .. })));
+    assert!(matches!(reveal(&mut world, &key(2), auction, 9_001, 5).rejection(), Some(Rejection::BidMismatch { .. })));
     assert!(matches!(reveal(&mut world, &key(2), auction, 50_001, 5).rejection(), Some(Rejection::OutOfBounds { .. })));
     assert!(matches!(reveal(&mut world, &key(2), auction, 0, 5).rejection(), Some(Rejection::ZeroAmount)));
-    assert!(matches!(reveal(&mut world, &key(3), auction, 1, 5).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(reveal(&mut world, &key(3), auction, 1, 5).rejection(), Some(Rejection::Unknown(_))));
     assert!(reveal(&mut world, &key(2), auction, 9_000, 5).is_executed());
     assert!(matches!(reveal(&mut world, &key(2), auction, 9_000, 5).rejection(), Some(Rejection::AlreadyDone(_))));
     closed(&mut world);
@@ -123,7 +117,7 @@ fn bids_are_sealed_once_opened_once_and_not_copied() {
 }
 
 #[test]
-fn terms_that_cannot_be_kept_are_refused() {
+fn rejects_invalid_auction_terms() {
     let mut world = World::new();
     type Change = fn(&mut OpenAuction);
     let cases: [(&str, Change); 8] = [
@@ -133,7 +127,7 @@ fn terms_that_cannot_be_kept_are_refused() {
         ("DeadlinePassed", |t| t.release_deadline = t.reveal_until),
         ("DeadlineTooFar", |t| t.release_deadline = TimeMs(u64::MAX)),
         ("AmountOverflow", |t| (t.max_price, t.reserve) = (Uftns(u64::MAX), Uftns(1))),
-        // Fifty units' carbon; Alice is in the access list.
+        // The reserve must cover the carbon charge of 50 units. Alice is on the access list and pays no premium.
         ("ReserveShort { needed: Uftns(250), reserved: Uftns(249)", |t| t.reserve = Uftns(249)),
         ("Overdrawn", |t| (t.max_price, t.reserve) = (Uftns::ftns(20_000), Uftns::ftns(200))),
     ];
@@ -148,7 +142,7 @@ fn terms_that_cannot_be_kept_are_refused() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn the_lowest_score_wins_and_nothing_is_lost(bids in proptest::collection::vec((1..60_000_u64, 0..300_000_u64, any::<bool>()), 1..6)) {
+    fn lowest_score_wins_and_funds_are_conserved(bids in proptest::collection::vec((1..60_000_u64, 0..300_000_u64, any::<bool>()), 1..6)) {
         let mut world = World::new();
         let auction = open(&mut world);
         for (n, (price, carbon, _)) in (1..).zip(&bids) {

@@ -1,4 +1,4 @@
-//! Stake: bonded at once, free after a wait, taken on proof and never else.
+//! Staking: bonding is immediate, unbonding is delayed, and stake is slashed only on proof of equivocation.
 
 use crate::common::{World, alice, bob, header, id_of, key, prove, signed_header, two_headers, two_votes, vote};
 use mesh30k_ledger::features::staking::StakeRole;
@@ -6,22 +6,22 @@ use mesh30k_ledger::finality::{Equivocation, Header, Phase, Vote};
 use mesh30k_ledger::operation::{Bond, Effect, MAX_UNBONDING, Operation, Slashed, Unbond};
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::query;
-use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::rejection::{EvidenceFlaw, Rejection};
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, Uftns};
 
 const WEEK_MS: u64 = 604_800_000;
 const JAIL_MS: u64 = 2_592_000_000;
 
 fn bond(amount: u64) -> Operation {
-    Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns(amount) })
+    Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns(amount) })
 }
 
 fn unbond(amount: u64) -> Operation {
-    Operation::Unbond(Unbond { duty: StakeRole::Validator, amount: Uftns(amount) })
+    Operation::Unbond(Unbond { role: StakeRole::Validator, amount: Uftns(amount) })
 }
 
 #[test]
-fn bonded_money_waits_before_it_is_free() {
+fn unbonding_releases_stake_after_delay() {
     let mut world = World::new();
     let id = id_of(&alice());
     let before = query::account(&world.state, &id).unwrap().unwrap();
@@ -49,7 +49,7 @@ fn bonded_money_waits_before_it_is_free() {
 }
 
 #[test]
-fn two_votes_at_one_height_cost_the_validator() {
+fn double_vote_slashes_validator() {
     let mut world = World::new();
     let offender = id_of(&key(2));
     world.one(&key(2), bond(1_000_001));
@@ -58,7 +58,8 @@ fn two_votes_at_one_height_cost_the_validator() {
     let evidence = two_votes(world.context, 2, 9);
     let outcome = world.one(&bob(), prove(evidence));
     let Outcome::Executed { fee, effect } = outcome else { panic!("{outcome:?}") };
-    // A tenth of what answers, on its way out or not, rounded up; a twentieth of that to the reporter, rounded down.
+    // The penalty is 10 % of the stake (including unbonding stake), rounded up. The reporter gets 5 % of the penalty,
+    // rounded down.
     let jailed_until = world.now().plus_ms(JAIL_MS);
     assert_eq!(
         effect,
@@ -70,10 +71,10 @@ fn two_votes_at_one_height_cost_the_validator() {
     assert_eq!(query::bond(&world.state, &offender).unwrap().unwrap().slashed, Uftns(100_001));
     let again = world.one(&alice(), prove(evidence));
     assert!(matches!(again.rejection(), Some(Rejection::AlreadyDone(_))));
-    // What was taken from the part on its way out does not come back.
+    // The amount slashed from the unbonding stake is not returned.
     world.run(WEEK_MS, vec![]);
     assert_eq!(query::account(&world.state, &offender).unwrap().unwrap().stake, Uftns::ZERO);
-    // Nothing is left to take, and it is punished all the same.
+    // The offender is jailed even when it has no stake left to slash.
     let bare = world.one(&alice(), prove(two_headers(world.context, 2, 10)));
     let Outcome::Executed { effect: Effect::Slashed(Slashed { amount, reward, jailed_until: until, .. }), .. } = bare
     else {
@@ -83,7 +84,7 @@ fn two_votes_at_one_height_cost_the_validator() {
 }
 
 #[test]
-fn an_offender_earns_nothing_by_telling_on_itself() {
+fn self_reported_offence_earns_no_reward() {
     let mut world = World::new();
     world.one(&key(2), bond(1_000_000));
     let evidence = two_votes(world.context, 2, 9);
@@ -91,14 +92,13 @@ fn an_offender_earns_nothing_by_telling_on_itself() {
     assert!(matches!(outcome, Outcome::Executed { effect: Effect::Slashed(Slashed { reward: Uftns::ZERO, .. }), .. }));
 }
 
-fn refused(world: &mut World, why: &str, shown: Equivocation) {
+fn refused(world: &mut World, why: EvidenceFlaw, shown: Equivocation) {
     let outcome = world.one(&bob(), prove(shown));
-    let Some(Rejection::BadEvidence(found)) = outcome.rejection() else { panic!("{why}: {outcome:?}") };
-    assert!(found.contains(why), "{why}: {found}");
+    assert_eq!(outcome.rejection(), Some(&Rejection::BadEvidence(why)));
 }
 
 #[test]
-fn what_proves_nothing_costs_nobody() {
+fn invalid_evidence_does_not_slash() {
     let mut world = World::new();
     world.one(&key(2), bond(1_000_000));
     let context = world.context;
@@ -107,13 +107,13 @@ fn what_proves_nothing_costs_nobody() {
         change(&mut other);
         Equivocation::Votes { first: vote(context, 2, 9, b"one").sign(&key(52)), second: other.sign(&key(signer)) }
     };
-    refused(&mut world, "a vote is for another chain", votes(|v| v.context.chain = ChainId::new("other").unwrap(), 52));
-    refused(&mut world, "differ in validator", votes(|v| v.height = Height(10), 52));
-    refused(&mut world, "differ in validator", votes(|v| v.round = Round(1), 52));
-    refused(&mut world, "differ in validator", votes(|v| v.phase = Phase::Second, 52));
-    refused(&mut world, "differ in validator", votes(|v| v.validator = NodeId(3), 52));
-    refused(&mut world, "the votes say the same", votes(|v| v.block = Hash::of(b"one"), 52));
-    refused(&mut world, "a vote is not signed", votes(|_| (), 53));
+    refused(&mut world, EvidenceFlaw::VoteChain, votes(|v| v.context.chain = ChainId::new("other").unwrap(), 52));
+    refused(&mut world, EvidenceFlaw::VotesUnrelated, votes(|v| v.height = Height(10), 52));
+    refused(&mut world, EvidenceFlaw::VotesUnrelated, votes(|v| v.round = Round(1), 52));
+    refused(&mut world, EvidenceFlaw::VotesUnrelated, votes(|v| v.phase = Phase::Second, 52));
+    refused(&mut world, EvidenceFlaw::VotesUnrelated, votes(|v| v.validator = NodeId(3), 52));
+    refused(&mut world, EvidenceFlaw::VotesIdentical, votes(|v| v.block = Hash::of(b"one"), 52));
+    refused(&mut world, EvidenceFlaw::VoteSignature, votes(|_| (), 53));
 
     let headers = |change: fn(&mut Header), signer: u8| {
         let signed = |header, signer| signed_header(header, &context, &key(signer));
@@ -121,15 +121,15 @@ fn what_proves_nothing_costs_nobody() {
         change(&mut other);
         Equivocation::Headers { first: signed(header(context, 2, 9, b"one"), 52), second: signed(other, signer) }
     };
-    refused(&mut world, "a header is for another chain", headers(|h| h.chain = ChainId::new("other").unwrap(), 52));
-    refused(&mut world, "differ in proposer", headers(|h| h.height = Height(10), 52));
-    refused(&mut world, "differ in proposer", headers(|h| h.round = Round(1), 52));
-    refused(&mut world, "differ in proposer", headers(|h| h.epoch = Epoch(1), 52));
-    refused(&mut world, "differ in proposer", headers(|h| h.proposer = NodeId(3), 52));
-    // A leader that comes back in a later term proposes that height again, as it must.
-    refused(&mut world, "differ in proposer", headers(|h| h.term = 4, 52));
-    refused(&mut world, "the headers say the same", headers(|h| h.parent = Hash::of(b"one"), 52));
-    refused(&mut world, "a header is not signed", headers(|_| (), 53));
+    refused(&mut world, EvidenceFlaw::HeaderChain, headers(|h| h.chain = ChainId::new("other").unwrap(), 52));
+    refused(&mut world, EvidenceFlaw::HeadersUnrelated, headers(|h| h.height = Height(10), 52));
+    refused(&mut world, EvidenceFlaw::HeadersUnrelated, headers(|h| h.round = Round(1), 52));
+    refused(&mut world, EvidenceFlaw::HeadersUnrelated, headers(|h| h.epoch = Epoch(1), 52));
+    refused(&mut world, EvidenceFlaw::HeadersUnrelated, headers(|h| h.proposer = NodeId(3), 52));
+    // A leader that is re-elected in a later term must propose the same height again, so this is not equivocation.
+    refused(&mut world, EvidenceFlaw::HeadersUnrelated, headers(|h| h.term = 4, 52));
+    refused(&mut world, EvidenceFlaw::HeadersIdentical, headers(|h| h.parent = Hash::of(b"one"), 52));
+    refused(&mut world, EvidenceFlaw::HeaderSignature, headers(|_| (), 53));
 
     for proof in [two_votes(context, 9, 9), two_headers(context, 9, 9)] {
         let outcome = world.one(&bob(), prove(proof));

@@ -1,4 +1,4 @@
-//! Canonical bytes: fixed for ever, and nothing else is taken.
+//! Canonical encoding: the byte format is stable, and non-canonical input is rejected.
 
 use crate::common::{self, *};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -9,11 +9,10 @@ use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport};
 use mesh30k_ledger::features::governance::*;
 use mesh30k_ledger::features::market::{EnergySource, ListingKind, ListingTerms, Safety};
 use mesh30k_ledger::features::{
-    accounts::Declaration, emission::Contribution, purpose::Purpose, staking::StakeRole, topology::AnchorHeads,
+    accounts::Declaration, emission::Contribution, purpose::Purpose, staking::StakeRole, topology::SectorDigests,
 };
 use mesh30k_ledger::finality::{Certificate, Equivocation, Header, SignedVote, Vote};
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::handover::{BlockResult, Handover, RestartTerms, SignedRestartTerms};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::outcome::Outcome;
@@ -25,6 +24,7 @@ use mesh30k_ledger::smt::StateProof;
 use mesh30k_ledger::state_receipt::StateReceipt;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction, Transaction};
 use mesh30k_ledger::types::*;
+use mesh30k_ledger::validator_set_change::{BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange};
 use proptest::prelude::*;
 
 fn task_receipt(world: &World) -> TaskReceipt {
@@ -97,7 +97,7 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
 fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
     let (to, evidence) = (id_of(&bob()), Hash::of(b"evidence"));
     let vote = |block: &[u8]| common::vote(world.context, 2, 7, block).sign(&key(52));
-    let office = OfficeChange { office: Office::Reviewer, account: to, appointed: true };
+    let role = RoleChange { role: ElectedRole::Reviewer, account: to, appointed: true };
     let import = CreditImport { to, amount_ug: 9, source: "x".into() };
     let propose = |kind| Operation::Propose(Propose { title: "a".into(), kind });
     vec![
@@ -113,8 +113,8 @@ fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
             }),
         ),
         ("unschedule", Operation::Unschedule(Unschedule { schedule: evidence })),
-        ("bond", Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns(5) })),
-        ("unbond", Operation::Unbond(Unbond { duty: StakeRole::Reviewer, amount: Uftns(6) })),
+        ("bond", Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(5) })),
+        ("unbond", Operation::Unbond(Unbond { role: StakeRole::Reviewer, amount: Uftns(6) })),
         ("prove_equivocation", prove(Equivocation::Votes { first: vote(b"a"), second: vote(b"b") })),
         ("prove_equivocation.headers", prove(two_headers(world.context, 3, 9))),
         (
@@ -125,7 +125,7 @@ fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
         ("attest_saving", Operation::AttestSaving(AttestSaving { evidence })),
         ("transfer_credits", Operation::TransferCredits(TransferCredits { to, amount_ug: 10 })),
         ("retire_credits", Operation::RetireCredits(RetireCredits { amount_ug: 11 })),
-        ("propose.office", propose(ProposalKind::Office(office))),
+        ("propose.office", propose(ProposalKind::Role(role))),
         ("propose.credit_import", propose(ProposalKind::CreditImport(import))),
         ("propose.seat", propose(ProposalKind::Seat(SeatChange { node: NodeId(5), key: Some(key(55).public()) }))),
     ]
@@ -202,10 +202,10 @@ fn key_operations() -> Vec<(&'static str, Operation)> {
         ),
         (
             "anchor",
-            Operation::Anchor(Anchor {
+            Operation::AttestSector(AttestSector {
                 sector: SectorId(28),
                 period: 29,
-                heads: AnchorHeads { registry_root: Hash::of(b"r"), conflicts_head: Hash::of(b"c") },
+                heads: SectorDigests { registry_root: Hash::of(b"r"), conflicts_head: Hash::of(b"c") },
                 away: [NodeId(3), NodeId(9)].into(),
             }),
         ),
@@ -279,13 +279,13 @@ fn state_receipt(world: &World, receipt: &Receipt) -> StateReceipt {
     StateReceipt::build(&world.state, &key, receipt.finality.clone()).unwrap()
 }
 
-fn handover(receipt: &Receipt) -> Handover {
+fn handover(receipt: &Receipt) -> ValidatorSetChange {
     let base = receipt.finality.certificate.clone();
-    let stays = vec![BlockResult { height: Height(2), block: Hash::of(b"block"), commitment: Hash::of(b"result") }];
+    let retained = vec![BlockResult { height: Height(2), block: Hash::of(b"block"), commitment: Hash::of(b"result") }];
     let terms = RestartTerms {
         context: base.context,
         base,
-        stays,
+        retained,
         epoch: Epoch(1),
         round: Round(1),
         new_chain: None,
@@ -295,7 +295,7 @@ fn handover(receipt: &Receipt) -> Handover {
     };
     let signature = operator().sign(terms.signing_hash().as_bytes());
     let signatures = vec![KeyedSignature { key: operator().public(), signature }];
-    Handover::Restart(SignedRestartTerms { terms, signatures })
+    ValidatorSetChange::Restart(SignedRestartTerms { terms, signatures })
 }
 
 #[test]
@@ -327,9 +327,9 @@ fn golden_bytes() {
     insta::assert_snapshot!(lines.join("\n"));
 }
 
-/// What a wallet without this code hashes and signs: id, message and leaf by their definitions.
+/// Computes the id, signing message and Merkle leaf from their documented definitions, as an independent wallet would.
 #[test]
-fn hashes_of_a_transaction_are_what_the_book_says() {
+fn transaction_hashes_match_documentation() {
     let (_, block, _) = story();
     let signed = &block.transactions[0];
     let derive = Hash::derive;
@@ -343,7 +343,7 @@ fn hashes_of_a_transaction_are_what_the_book_says() {
 }
 
 #[test]
-fn a_genesis_reads_as_it_was_written() {
+fn genesis_round_trips_through_json() {
     let genesis = common::genesis();
     let text = serde_json::to_string_pretty(&genesis).unwrap();
     let back: Genesis = serde_json::from_str(&text).unwrap();
@@ -365,7 +365,7 @@ fn strict<T: BorshSerialize + BorshDeserialize + PartialEq + std::fmt::Debug>(va
 }
 
 #[test]
-fn every_object_is_strict() {
+fn decoding_rejects_truncated_and_trailing_bytes() {
     let (world, block, receipt) = story();
     for (_, op) in operations(&world) {
         strict(&op);
@@ -399,17 +399,17 @@ fn canonical_all(bytes: &[u8]) {
     canonical::<Outcome>(bytes);
     canonical::<Receipt>(bytes);
     canonical::<StateReceipt>(bytes);
-    canonical::<Handover>(bytes);
+    canonical::<ValidatorSetChange>(bytes);
     canonical::<Genesis>(bytes);
     canonical::<StateProof>(bytes);
     canonical::<KeyPolicy>(bytes);
 }
 
-/// Examples of operations below.
+/// The number of example operations that the property tests below choose from.
 const KINDS: usize = 62;
 
 #[test]
-fn every_example_is_damaged() {
+fn corruption_test_covers_every_example() {
     assert_eq!(operations(&World::new()).len(), KINDS);
 }
 
@@ -420,7 +420,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_objects_never_panic(
+    fn corrupted_objects_never_panic(
         which in 0..KINDS, at in any::<prop::sample::Index>(), byte: u8, cut in any::<prop::sample::Index>()
     ) {
         let world = World::new();
@@ -433,20 +433,20 @@ proptest! {
     }
 
     #[test]
-    fn accounts_are_in_the_order_of_their_bytes(a: [u8; 20], b: [u8; 20], same in 0..20_usize) {
+    fn account_ids_sort_by_bytes(a: [u8; 20], b: [u8; 20], same in 0..20_usize) {
         let mut near = a;
         near[same..].copy_from_slice(&b[same..]);
         prop_assert_eq!(AccountId(a).cmp(&AccountId(near)), a.cmp(&near));
     }
 
     #[test]
-    fn amounts_read_as_they_are_shown(amount: u64) {
+    fn amounts_round_trip_through_text(amount: u64) {
         let shown = Uftns(amount).to_string();
         prop_assert_eq!(shown.parse::<Uftns>(), Ok(Uftns(amount)));
     }
 
     #[test]
-    fn a_mistyped_account_is_noticed(at in 5..43_usize, letter in "[qpzry9x8gf2tvdw0s3jn54khce6mua7l]") {
+    fn checksum_detects_mistyped_account(at in 5..43_usize, letter in "[qpzry9x8gf2tvdw0s3jn54khce6mua7l]") {
         let text = id_of(&alice()).to_string();
         prop_assert_eq!(text.parse::<AccountId>(), Ok(id_of(&alice())));
         let mut wrong = text.clone();
@@ -456,7 +456,7 @@ proptest! {
 }
 
 #[test]
-fn text_forms_are_what_people_type() {
+fn parses_human_readable_values() {
     assert_eq!("12.5FTNS".parse::<Uftns>(), Ok(Uftns(12_500_000)));
     assert_eq!("12.5".parse::<Uftns>(), Ok(Uftns(12_500_000)));
     for wrong in ["", ".", "1.", "-1", "1e3", "0.0000001", "18446744073709.551616", "+1"] {
@@ -471,7 +471,7 @@ fn text_forms_are_what_people_type() {
 }
 
 #[test]
-fn oversized_transactions_are_not_even_read() {
+fn oversized_transaction_is_rejected_before_decoding() {
     let bytes = vec![0_u8; MAX_TRANSACTION_BYTES + 1];
     assert!(matches!(SignedTransaction::from_bytes(&bytes), Err(CodecError::TooLong { .. })));
 }

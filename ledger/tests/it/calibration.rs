@@ -1,4 +1,7 @@
-//! What auctions' orders say of their winners: predictions that are set against receipts, and orders that nobody served.
+//! Bidder calibration: how accurately an auction winner predicted its carbon footprint.
+//!
+//! The ledger compares the prediction with the receipt and updates the winner's confidence and reputation. A winner
+//! that never runs the task also loses reputation.
 
 use crate::common::tasks::{mesh, receipt, report};
 use crate::common::{self, World, agent_key, alice, bob, id_of, key, operator};
@@ -6,10 +9,10 @@ use mesh30k_ledger::features::auction::{
     CONFIDENCE_MAX_PPM, CONFIDENCE_MIN_PPM, CalibrationRecord, OpenedBid, agreement_ppm,
 };
 use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReport};
-use mesh30k_ledger::features::governance::Office;
+use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::features::reputation::{HALF_LIFE_MS, ReputationRecord};
 use mesh30k_ledger::features::staking::StakeRole;
-use mesh30k_ledger::genesis::GenesisOffice;
+use mesh30k_ledger::genesis::GenesisRole;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::outcome::DueEvent;
@@ -20,22 +23,22 @@ use proptest::prelude::*;
 
 const WINDOW_MS: u64 = 10_000;
 const RULING_MS: u64 = 20_000;
-/// Enough to work, claim and be ruled on.
+/// Long enough to run the task, claim payment and resolve a dispute.
 const LONG_MS: u64 = 2 * WINDOW_MS + RULING_MS;
 const SALT: Hash = Hash([7; 32]);
-/// What [`report`] states.
+/// The carbon footprint stated in [`report`].
 const STATED_UG: u64 = 7_125;
 
-/// Node 1 has agents and a bond; everybody reviews.
+/// Returns a ledger in which node 1 has agents and a bond, and all other accounts except Alice are reviewers.
 fn world() -> World {
     let mut genesis = common::genesis();
     for (parameter, value) in [(Parameter::ChallengeMs, WINDOW_MS), (Parameter::RulingMs, RULING_MS)] {
         genesis.parameters.0.insert(parameter, value);
     }
-    let office = |key: &SecretKey| GenesisOffice { office: Office::Reviewer, account: id_of(key) };
-    genesis.offices = reviewers().iter().map(office).collect();
+    let role = |key: &SecretKey| GenesisRole { role: ElectedRole::Reviewer, account: id_of(key) };
+    genesis.roles = reviewers().iter().map(role).collect();
     let mut world = mesh(World::of(genesis));
-    world.must(&key(1), Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns(500_000) }));
+    world.must(&key(1), Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(500_000) }));
     world
 }
 
@@ -43,7 +46,8 @@ fn reviewers() -> Vec<SecretKey> {
     vec![bob(), operator(), key(2), key(3), key(4)]
 }
 
-/// Alice's auction with these bids (who, price, expected footprint), all opened; gives its name and its winner.
+/// Opens an auction as Alice and reveals all `bids`, given as (bidder, price, predicted footprint). Returns the auction
+/// id and the winner.
 fn auctioned(world: &mut World, bids: &[(SecretKey, u64, u64)], work_ms: u64) -> (Hash, SecretKey) {
     let now = world.now();
     let (task, module) = (Hash::of(b"task"), Hash::of(b"module"));
@@ -96,8 +100,8 @@ fn calibration(world: &World, who: &SecretKey) -> Option<CalibrationRecord> {
 }
 
 #[test]
-fn what_a_bid_expected_is_set_against_its_receipt() {
-    // (expected, worth to the reputation beside the two of a paid part)
+fn bid_prediction_is_compared_with_receipt() {
+    // (predicted footprint, reputation change on top of the 2 points for a paid part)
     for (expected, step) in [
         (STATED_UG, 2),
         (STATED_UG * 10 / 11 + 1, 2),
@@ -121,7 +125,7 @@ fn what_a_bid_expected_is_set_against_its_receipt() {
 }
 
 #[test]
-fn a_claim_that_nobody_disputed_teaches_as_well() {
+fn undisputed_claim_updates_calibration() {
     let mut world = world();
     let order = won_by_node_1(&mut world, STATED_UG, 600_000);
     claim(&mut world, order);
@@ -130,9 +134,10 @@ fn a_claim_that_nobody_disputed_teaches_as_well() {
     assert_eq!(reputation(&world, &key(1)).0, 504);
 }
 
-/// Disputed and ruled for the worker, or accepted by the opener while or after it was disputed: paid, and nothing is learned.
+/// Covers three ways in which a disputed claim gets paid: the panel rules for the worker, the requester accepts during
+/// the dispute, or the requester accepts after it. None may change the worker's calibration.
 #[test]
-fn a_disputed_receipt_is_paid_and_teaches_nothing() {
+fn disputed_receipt_does_not_update_calibration() {
     for way in 0..3 {
         let mut world = world();
         let order = won_by_node_1(&mut world, STATED_UG, 600_000);
@@ -158,7 +163,7 @@ fn a_disputed_receipt_is_paid_and_teaches_nothing() {
 }
 
 #[test]
-fn a_won_order_that_nobody_serves_costs_reputation() {
+fn unserved_auction_costs_winner_reputation() {
     let mut world = world();
     let order = won_by_node_1(&mut world, 0, LONG_MS);
     let due = world.run(LONG_MS, vec![]).1.due;
@@ -169,7 +174,7 @@ fn a_won_order_that_nobody_serves_costs_reputation() {
 }
 
 #[test]
-fn nobody_answers_for_an_order_it_could_not_serve() {
+fn unservable_auction_costs_no_reputation() {
     type Happens = fn(&mut World, Hash);
     let cases: [(&str, u64, Happens); 4] = [
         ("too short to be claimed against a silent requester", LONG_MS - 1, |_, _| {}),
@@ -177,7 +182,7 @@ fn nobody_answers_for_an_order_it_could_not_serve() {
             claim(world, order);
             world.must(&alice(), Operation::DisputeClaim(DisputeClaim { escrow: order, part: 0 }));
         }),
-        ("a freeze stands", LONG_MS, |world, _| {
+        ("a freeze is active", LONG_MS, |world, _| {
             let (scope, reason) = (Scope::Sector(SectorId(0)), "drill".into());
             let until = world.now().plus_ms(10 * LONG_MS);
             world.must(&operator(), Operation::Freeze(Freeze { scope, reason, until }));
@@ -195,7 +200,7 @@ fn nobody_answers_for_an_order_it_could_not_serve() {
 }
 
 #[test]
-fn an_escrow_that_no_auction_filled_says_nothing_of_anybody() {
+fn escrow_without_auction_leaves_calibration_unchanged() {
     let mut world = world();
     common::tasks::open(&mut world, 1, LONG_MS);
     let served = common::tasks::open(&mut world, 1, LONG_MS);
@@ -205,18 +210,18 @@ fn an_escrow_that_no_auction_filled_says_nothing_of_anybody() {
 }
 
 #[test]
-fn a_dearer_bid_wins_by_better_predictions() {
+fn better_predictions_beat_lower_price() {
     let mut world = world();
     let rival = |expected| [(key(1), 6_000, expected), (key(2), 5_990, expected)];
     let (_, winner) = auctioned(&mut world, &rival(STATED_UG), 600_000);
-    assert_eq!(id_of(&winner), id_of(&key(2)), "of newcomers the cheaper one");
+    assert_eq!(id_of(&winner), id_of(&key(2)), "the cheaper of the new bidders wins");
     let order = won_by_node_1(&mut world, STATED_UG, 600_000);
     release(&mut world, order);
     let (order, winner) = auctioned(&mut world, &rival(STATED_UG), 600_000);
     assert_eq!(id_of(&winner), id_of(&key(1)));
     let won = query::auction(&world.state, &order).unwrap().unwrap().won;
     assert_eq!(won, Some(OpenedBid { price: Uftns(6_000), carbon_ug: STATED_UG }));
-    // Served by another agent of the same host: the account answers for all of them.
+    // Another agent of the same host serves the task. Calibration is tracked per account.
     let other = TaskReport { agent: mesh30k_ledger::types::AgentId(2), ..report(0) };
     let receipt = other.sign(&world.context, &key(1), &agent_key(1));
     world.must(&alice(), Operation::EscrowRelease(EscrowRelease { escrow: order, receipt }));
@@ -228,15 +233,16 @@ fn record(confidence_ppm: u32) -> CalibrationRecord {
     CalibrationRecord { confidence_ppm, updated_at: at, because: Hash::ZERO, predictions: 0, ages_from: at }
 }
 
-/// A footprint: mostly of the size that work has.
+/// Generates carbon footprints, mostly of realistic size.
 fn footprint() -> impl Strategy<Value = u64> {
     prop_oneof![0..30_u64, 0..1_000_000_u64, any::<u64>()]
 }
 
 proptest! {
-    /// The formula a second time, by errors where the ledger counts agreement, and by differences where it counts means.
+    /// Compares the confidence with an independent model. The model uses the prediction error instead of the agreement,
+    /// and incremental updates instead of weighted means.
     #[test]
-    fn confidence_is_what_an_independent_count_says(
+    fn confidence_matches_independent_model(
         steps in proptest::collection::vec((footprint(), footprint(), 0..3 * HALF_LIFE_MS), 1..40)
     ) {
         let (mut found, mut confidence, mut now) = (None, 500_000_i128, 0_u64);
@@ -263,7 +269,7 @@ proptest! {
     }
 
     #[test]
-    fn confidence_stays_in_its_bounds_and_a_perfect_prediction_never_lowers_it(
+    fn confidence_is_bounded_and_rewards_perfect_predictions(
         start in CONFIDENCE_MIN_PPM..=CONFIDENCE_MAX_PPM, footprint in footprint(), other in footprint(), later_ms: u64
     ) {
         let before = record(start);
@@ -273,12 +279,12 @@ proptest! {
         let with = CalibrationRecord::with(Some(&before), agreement_ppm(footprint, other), now, Hash::ZERO);
         prop_assert!((CONFIDENCE_MIN_PPM..=CONFIDENCE_MAX_PPM).contains(&with.confidence_ppm));
         prop_assert!(with.confidence_ppm <= perfect.confidence_ppm);
-        // One prediction, however it was arranged, moves it by an eighth of the whole at most.
+        // A single prediction moves the confidence by at most an eighth of the maximum.
         prop_assert!(with.confidence_ppm.abs_diff(before.confidence_at(now)) <= CONFIDENCE_MAX_PPM / 8);
     }
 
     #[test]
-    fn too_high_costs_what_too_low_does_and_nearer_is_never_worse(a in footprint(), b in footprint(), c in footprint()) {
+    fn agreement_is_symmetric_and_monotonic(a in footprint(), b in footprint(), c in footprint()) {
         prop_assert_eq!(agreement_ppm(a, b), agreement_ppm(b, a));
         prop_assert_eq!(agreement_ppm(a, a), CONFIDENCE_MAX_PPM);
         let mut sorted = [a, b, c];
@@ -287,9 +293,9 @@ proptest! {
         prop_assert!(agreement_ppm(low, high) <= agreement_ppm(low, middle).min(agreement_ppm(middle, high)));
     }
 
-    /// Whoever is better in one and equal in the rest scores lower, whatever the rounding.
+    /// Improving any one factor of a bid lowers its score, despite rounding. A lower score is better.
     #[test]
-    fn a_better_bid_has_a_better_score(
+    fn better_bid_has_better_score(
         price in 2..1_000_000_000_u64, carbon_ug in 1..1_000_000_000_u64, reputation in 1..1_000_u32,
         confidence in CONFIDENCE_MIN_PPM..CONFIDENCE_MAX_PPM, carbon_price in 1..1_000_000_u64, by in 1..1_000_u64
     ) {
@@ -304,13 +310,13 @@ proptest! {
         prop_assert!(bid_score(&bid, reputation, (confidence + more).min(CONFIDENCE_MAX_PPM), carbon_price) < score);
     }
 
-    /// As a fraction: price x carbon factor / (reputation x confidence), and nothing that overflows.
+    /// The score is price x carbon factor / (reputation x confidence), computed without overflow.
     #[test]
-    fn a_score_is_the_fraction_that_it_stands_for(
+    fn score_matches_exact_fraction(
         price in 1..u64::MAX / 2, charge in 0..u64::MAX / 2, reputation in 0..=1_000_u32,
         confidence in CONFIDENCE_MIN_PPM..=CONFIDENCE_MAX_PPM
     ) {
-        // The charge is what a reserve can hold: carbon at a uFTNS a microgram.
+        // Carbon is priced at 1 uFTNS per microgram, so the carbon charge spans all possible reserve amounts.
         let bid = OpenedBid { price: Uftns(price), carbon_ug: charge };
         let score = bid_score(&bid, reputation, confidence, 1_000_000);
         let cost = (u128::from(price) + u128::from(charge)) * 1_000_000;
@@ -318,9 +324,9 @@ proptest! {
         prop_assert!(score * trust <= cost * 1_000_000_000 && cost * 1_000_000_000 < (score + 1) * trust);
     }
 
-    /// However often it is moved in between, a reputation forgets what its age says.
+    /// Reputation decay depends only on elapsed time, not on how often the record is updated.
     #[test]
-    fn changes_do_not_put_forgetting_off(changes in proptest::collection::vec(0..HALF_LIFE_MS, 1..60)) {
+    fn updates_do_not_delay_reputation_decay(changes in proptest::collection::vec(0..HALF_LIFE_MS, 1..60)) {
         let mut record = ReputationRecord::moved(None, 400, TimeMs(0), Hash::ZERO);
         let mut now = 0;
         for later_ms in changes {

@@ -1,8 +1,8 @@
-//! Oracles, savings, credits, offices.
+//! Carbon intensity oracles, attested savings, carbon credits and roles.
 
 use crate::common::{World, alice, bob, id_of, key, operator, region};
 use mesh30k_ledger::features::governance::{
-    Choice, CreditImport, Office, OfficeChange, ProposalKind, ProposalStatus, TERM_MS,
+    Choice, CreditImport, ElectedRole, ProposalKind, ProposalStatus, RoleChange, TERM_MS,
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
@@ -25,7 +25,7 @@ fn in_force(world: &World) -> u64 {
 }
 
 #[test]
-fn three_oracles_move_an_intensity_by_bounded_steps() {
+fn oracle_median_moves_intensity_in_bounded_steps() {
     let mut world = World::new();
     report(&mut world, &key(1), 400_000);
     report(&mut world, &key(2), 900_000);
@@ -33,7 +33,7 @@ fn three_oracles_move_an_intensity_by_bounded_steps() {
     report(&mut world, &key(2), 420_000);
     report(&mut world, &key(3), 1);
     assert_eq!(in_force(&world), 400_000, "the median, whatever one oracle says");
-    // All three together lie: a quarter an hour at most, however often they repeat it.
+    // Even if all three oracles collude, the value moves by at most 25 % per hour, however often they report.
     for _ in 0..3 {
         for n in 1..=3 {
             report(&mut world, &key(n), 2_000_000);
@@ -43,11 +43,11 @@ fn three_oracles_move_an_intensity_by_bounded_steps() {
     world.run(HOUR_MS, vec![]);
     report(&mut world, &key(1), 2_000_000);
     assert_eq!(in_force(&world), 593_750);
-    // Nobody reports any more: back to the table.
+    // Without fresh reports, the value falls back to the genesis table.
     world.run(24 * HOUR_MS + 1, vec![]);
     assert_eq!(in_force(&world), 380_000);
     let stranger = report(&mut world, &bob(), 1);
-    assert!(matches!(stranger.rejection(), Some(Rejection::NotInOffice { office: Office::Oracle, .. })));
+    assert!(matches!(stranger.rejection(), Some(Rejection::MissingRole { role: ElectedRole::Oracle, .. })));
     let absurd = report(&mut world, &key(1), 2_000_001);
     assert!(matches!(absurd.rejection(), Some(Rejection::OutOfBounds { max: 2_000_000, .. })));
 }
@@ -65,13 +65,13 @@ fn retire(amount_ug: u64) -> Operation {
 }
 
 #[test]
-fn credits_are_issued_once_for_an_attested_saving_and_retired_once() {
+fn credits_are_issued_and_retired_once() {
     let mut world = World::new();
     assert!(world.one(&alice(), claim(b"e", 900, 300)).is_executed());
     let twice = world.one(&bob(), claim(b"e", 900, 300));
     assert!(matches!(twice.rejection(), Some(Rejection::AlreadyDone(_))), "evidence is used once on the whole ledger");
-    assert!(matches!(world.one(&alice(), attest(b"e")).rejection(), Some(Rejection::NotInOffice { .. })));
-    assert!(matches!(world.one(&key(2), attest(b"x")).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(world.one(&alice(), attest(b"e")).rejection(), Some(Rejection::MissingRole { .. })));
+    assert!(matches!(world.one(&key(2), attest(b"x")).rejection(), Some(Rejection::Unknown(_))));
     assert!(world.one(&key(2), attest(b"e")).is_executed());
     assert!(matches!(world.one(&key(2), attest(b"e")).rejection(), Some(Rejection::AlreadyDone(_))));
     assert_eq!(query::credit_totals(&world.state).unwrap().issued_ug, 0);
@@ -89,14 +89,14 @@ fn credits_are_issued_once_for_an_attested_saving_and_retired_once() {
     assert_eq!(world.one(&alice(), give(id_of(&bob()), 351)).rejection(), Some(&short));
     assert!(world.one(&bob(), retire(250)).is_executed());
     let again = Rejection::CreditsShort { needed_ug: 250, held_ug: 0 };
-    assert_eq!(world.one(&bob(), retire(250)).rejection(), Some(&again), "retired for good");
+    assert_eq!(world.one(&bob(), retire(250)).rejection(), Some(&again), "retirement is permanent");
     assert!(matches!(world.one(&bob(), retire(0)).rejection(), Some(Rejection::OutOfBounds { .. })));
     let totals = query::credit_totals(&world.state).unwrap();
     assert_eq!((totals.issued_ug, totals.held_ug, totals.retired_ug), (600, 350, 250));
 }
 
 #[test]
-fn reviewers_do_not_attest_their_own_and_savings_save() {
+fn rejects_self_attestation_and_invalid_savings() {
     let mut world = World::new();
     world.one(&key(2), claim(b"own", 10, 0));
     assert!(matches!(world.one(&key(2), attest(b"own")).rejection(), Some(Rejection::SelfReference(_))));
@@ -122,10 +122,10 @@ fn status(world: &World, id: ProposalId) -> ProposalStatus {
 }
 
 #[test]
-fn offices_are_given_and_taken_by_vote_and_end_with_their_term() {
+fn roles_follow_votes_and_expire() {
     let mut world = World::new();
     let change =
-        |appointed| ProposalKind::Office(OfficeChange { office: Office::Oracle, account: id_of(&bob()), appointed });
+        |appointed| ProposalKind::Role(RoleChange { role: ElectedRole::Oracle, account: id_of(&bob()), appointed });
     assert!(!report(&mut world, &bob(), 1).is_executed());
     assert_eq!(pass(&mut world, change(true)), ProposalStatus::Executed);
     assert!(report(&mut world, &bob(), 1).is_executed());
@@ -138,7 +138,7 @@ fn offices_are_given_and_taken_by_vote_and_end_with_their_term() {
 }
 
 #[test]
-fn credits_come_in_by_vote() {
+fn credits_are_imported_by_vote() {
     let mut world = World::new();
     let import = |amount_ug, source: &str| {
         ProposalKind::CreditImport(CreditImport { to: id_of(&operator()), amount_ug, source: source.into() })

@@ -1,9 +1,6 @@
-//! Who used and paid what: the report against sums taken from what was sent, and against the two funds.
+//! Carbon report: its sums must match the submitted receipts and the balances of the carbon pool and the access fund.
 
-use crate::common::tasks::{mesh, open, receipt, report};
-use crate::common::{self, World, alice, id_of, key, region};
 use mesh30k_ledger::features::carbon;
-use mesh30k_ledger::features::carbon::{CarbonReport, IntensityBasis};
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::features::staking::StakeRole;
@@ -12,10 +9,13 @@ use mesh30k_ledger::operation::{
     SignalEmergency,
 };
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::query;
+use mesh30k_ledger::query::{self, CarbonReport, IntensityBasis};
 use mesh30k_ledger::types::{EscrowId, Hash, Uftns};
 
-/// Carries out one operation and counts its block.
+use crate::common::tasks::{mesh, open, receipt, report};
+use crate::common::{self, World, alice, id_of, key, region};
+
+/// Executes one operation and adds its block to the report.
 fn step(
     world: &mut World,
     sums: &mut CarbonReport,
@@ -40,7 +40,7 @@ fn check_funds(world: &World, sums: &CarbonReport) {
 }
 
 #[test]
-fn released_and_claimed_parts_are_summed_and_the_funds_balance() {
+fn report_sums_released_and_claimed_parts() {
     let mut genesis = common::genesis();
     genesis.parameters.0.insert(Parameter::ChallengeMs, 1_000);
     genesis.parameters.0.insert(Parameter::RulingMs, 1_000);
@@ -54,7 +54,7 @@ fn released_and_claimed_parts_are_summed_and_the_funds_balance() {
     let measured = TaskReport { energy_method: EnergyMethod::Rapl, ..report(0) };
     let first = release(&world, escrow, measured);
     step(&mut world, &mut sums, 10, &alice(), first);
-    let bond = Bond { duty: StakeRole::Host, amount: Uftns::ftns(1) };
+    let bond = Bond { role: StakeRole::Host, amount: Uftns::ftns(1) };
     step(&mut world, &mut sums, 10, &key(1), Operation::Bond(bond));
     let claim = ClaimPart { escrow, receipt: receipt(&world, report(1)) };
     step(&mut world, &mut sums, 10, &key(1), Operation::ClaimPart(claim));
@@ -63,12 +63,13 @@ fn released_and_claimed_parts_are_summed_and_the_funds_balance() {
     sums.add_block(&world.state, &block, &execution.outcomes, &execution.due).unwrap();
 
     let total = sums.total();
-    // Two parts of 5 units, 90 J each; 7,125 ug charged, 9,500 ug by the grid alone.
+    // Two parts of 5 units and 90 J each. Each is charged for 7,125 ug; the grid intensity alone would give 9,500 ug.
     assert_eq!((total.parts, total.units, total.energy_mj), (2, 10, 180_000));
     assert_eq!((total.carbon_ug, total.location_ug, total.avoided_ug), (14_250, 19_000, 4_750));
     assert_eq!((total.base_uftns, total.carbon_uftns, total.premium_uftns), (10_000, 1_426, 0));
     assert_eq!((total.discount_uftns, total.green_uftns), (3_000, 374));
-    // 1 ms of one of 2 slots of 3.6 kg in 1,000 hours is half a microgram: rounded up for each part.
+    // The hardware has 3.6 kg of embodied carbon, a 1,000-hour lifespan and capacity for 2 parts at once. A part that
+    // runs for 1 ms therefore accounts for 0.5 ug, which is rounded up.
     assert_eq!((total.embodied_ug, total.sci_ug_per_part()), (2, Some(9_501)));
     assert_eq!(total.mean_mg_per_kwh(), Some(380_000));
     let methods = sums.by(|key| key.method);
@@ -80,7 +81,7 @@ fn released_and_claimed_parts_are_summed_and_the_funds_balance() {
 }
 
 #[test]
-fn parts_of_a_report_add_up_to_the_whole() {
+fn merged_pages_equal_full_report() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 40, 600_000_000);
     let (mut whole, mut pages) = (CarbonReport::default(), Vec::new());
@@ -100,7 +101,7 @@ fn parts_of_a_report_add_up_to_the_whole() {
     assert_eq!(merged, whole);
     assert!(whole.by(|key| key.hour).len() >= 6);
     check_funds(&world, &whole);
-    // A part that was left out is noticed.
+    // If a row is missing, the report's sums no longer match the balances of the funds.
     let rows: Vec<_> = whole.rows().skip(1).collect();
     let mut short = CarbonReport::default();
     rows.iter().for_each(|row| short.add_row(row));
@@ -109,9 +110,9 @@ fn parts_of_a_report_add_up_to_the_whole() {
 }
 
 #[test]
-fn an_intensity_says_on_what_it_rests() {
+fn intensity_reports_its_source() {
     let mut world = World::new();
-    let of = |world: &World, letters| carbon::intensity(&world.state, region(letters)).unwrap();
+    let of = |world: &World, letters| query::intensity(&world.state, region(letters)).unwrap();
     assert_eq!((of(&world, "DE").mg_per_kwh, of(&world, "DE").basis), (380_000, IntensityBasis::AnnualAverage));
     assert_eq!((of(&world, "AQ").mg_per_kwh, of(&world, "AQ").basis), (480_000, IntensityBasis::Fallback));
     for n in 1..=3 {
@@ -119,7 +120,7 @@ fn an_intensity_says_on_what_it_rests() {
         assert!(world.one(&key(n), Operation::ReportIntensity(word)).is_executed());
     }
     let updated_at = world.now();
-    assert_eq!(of(&world, "DE").basis, IntensityBasis::Oracles { words: 3, updated_at });
+    assert_eq!(of(&world, "DE").basis, IntensityBasis::Oracles { reports: 3, updated_at });
     assert_eq!(carbon::reported_regions(&world.state).unwrap(), [region("DE")]);
     world.run(25 * 3_600_000, vec![]);
     let stale = of(&world, "DE");

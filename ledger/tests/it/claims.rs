@@ -1,12 +1,12 @@
-//! Work that is paid without its requester: claim, window, dispute, lot, ruling; and what tasks are for.
+//! Claims for unpaid work, with challenge windows, disputes and randomly chosen panels. Also declared task purposes.
 
 use crate::common::tasks::{PART, RESERVE, mesh, open, receipt, report};
 use crate::common::{self, World, alice, bob, id_of, key, operator};
 use mesh30k_ledger::features::escrow::{ClaimStatus, EscrowStatus};
-use mesh30k_ledger::features::governance::Office;
+use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::features::staking::StakeRole;
-use mesh30k_ledger::genesis::GenesisOffice;
+use mesh30k_ledger::genesis::GenesisRole;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
     Bond, ClaimPart, DeclarePurpose, DisputeClaim, Effect, EscrowCancel, EscrowRelease, Freeze, Operation,
@@ -23,22 +23,22 @@ const RULING_MS: u64 = 20_000;
 const DISPUTE_BOND: u64 = 1_000_000;
 const HOST_BOND: u64 = 100_000;
 
-/// Node 1 has agents and a bond; ten reviewers.
+/// Returns a ledger with seven reviewers, in which node 1 has agents and a bond.
 fn world() -> World {
     let mut genesis = common::genesis();
     for (parameter, value) in [(Parameter::ChallengeMs, WINDOW_MS), (Parameter::RulingMs, RULING_MS)] {
         genesis.parameters.0.insert(parameter, value);
     }
-    genesis.offices =
-        reviewers().iter().map(|key| GenesisOffice { office: Office::Reviewer, account: id_of(key) }).collect();
+    genesis.roles =
+        reviewers().iter().map(|key| GenesisRole { role: ElectedRole::Reviewer, account: id_of(key) }).collect();
     let mut world = mesh(World::of(genesis));
     assert!(
-        world.one(&key(1), Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns(HOST_BOND) })).is_executed()
+        world.one(&key(1), Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(HOST_BOND) })).is_executed()
     );
     world
 }
 
-/// Alice opens and node 1 works: neither may sit on a panel, though both are reviewers.
+/// Returns the reviewers. They include Alice (the opener) and node 1 (the worker), who may not join the panel.
 fn reviewers() -> Vec<SecretKey> {
     vec![alice(), bob(), operator(), key(1), key(2), key(3), key(4)]
 }
@@ -57,7 +57,7 @@ fn rule(world: &mut World, who: &AccountId, escrow: EscrowId, pay: bool) -> Outc
     world.one(&key, Operation::RuleClaim(RuleClaim { escrow, part: 0, pay }))
 }
 
-/// A disputed claim on part 0 with its panel.
+/// Creates a disputed claim on part 0. Returns the escrow and the dispute panel.
 fn disputed(world: &mut World) -> (EscrowId, Vec<AccountId>) {
     let escrow = open(world, 2, 600_000);
     assert!(claim(world, escrow, 0).is_executed());
@@ -67,7 +67,7 @@ fn disputed(world: &mut World) -> (EscrowId, Vec<AccountId>) {
 }
 
 #[test]
-fn an_undisputed_claim_is_paid_when_its_window_ends() {
+fn undisputed_claim_is_paid_after_window() {
     let mut world = world();
     let escrow = open(&mut world, 2, 600_000);
     let worker = id_of(&key(1));
@@ -87,7 +87,7 @@ fn an_undisputed_claim_is_paid_when_its_window_ends() {
 }
 
 #[test]
-fn what_the_opener_accepts_meanwhile_is_paid_once() {
+fn claim_accepted_during_window_is_paid_once() {
     let mut world = world();
     let escrow = open(&mut world, 1, 600_000);
     claim(&mut world, escrow, 0);
@@ -100,7 +100,7 @@ fn what_the_opener_accepts_meanwhile_is_paid_once() {
 }
 
 #[test]
-fn a_panel_without_the_parties_decides_by_majority_for_the_worker() {
+fn independent_panel_rules_by_majority() {
     let mut world = world();
     let (escrow, panel) = disputed(&mut world);
     assert_eq!(panel.len(), 3);
@@ -112,7 +112,7 @@ fn a_panel_without_the_parties_decides_by_majority_for_the_worker() {
     assert!(rule(&mut world, &panel[1], escrow, false).is_executed());
     let before = world.balance(&id_of(&key(1)));
     let last = rule(&mut world, &panel[2], escrow, true);
-    // The part, the bond of a dispute that was lost, and the proposer's half of the fee.
+    // The worker gets the part's price, the opener's dispute bond, and the proposer's half of the fee.
     assert_eq!(world.balance(&id_of(&key(1))), before + 5_000 + DISPUTE_BOND + last.fee().0 / 2);
     assert_eq!(query::claim(&world.state, &escrow, 0).unwrap().unwrap().status, ClaimStatus::Paid);
     let late = rule(&mut world, &panel[1], escrow, false);
@@ -120,14 +120,14 @@ fn a_panel_without_the_parties_decides_by_majority_for_the_worker() {
 }
 
 #[test]
-fn a_refused_claim_costs_the_workers_bond_and_returns_the_openers() {
+fn refused_claim_slashes_worker_and_refunds_opener() {
     let mut world = world();
     let opener = id_of(&alice());
     let before = world.balance(&opener);
     let (escrow, panel) = disputed(&mut world);
     rule(&mut world, &panel[0], escrow, false);
     rule(&mut world, &panel[1], escrow, false);
-    // A tenth of the bond is taken, a twentieth of that rewards the opener.
+    // The worker loses 10 % of its bond, and the opener gets 5 % of that penalty.
     let record = query::bond(&world.state, &id_of(&key(1))).unwrap().unwrap();
     assert_eq!(record.slashed, Uftns(HOST_BOND / 10));
     let again = claim(&mut world, escrow, 0);
@@ -140,7 +140,7 @@ fn a_refused_claim_costs_the_workers_bond_and_returns_the_openers() {
 }
 
 #[test]
-fn nobody_rules_and_nobody_loses_a_bond() {
+fn dispute_without_ruling_costs_no_bond() {
     let mut world = world();
     let (escrow, _) = disputed(&mut world);
     let due = world.run(RULING_MS, vec![]).1.due;
@@ -152,7 +152,7 @@ fn nobody_rules_and_nobody_loses_a_bond() {
 }
 
 #[test]
-fn claims_that_do_not_hold_are_refused() {
+fn rejects_invalid_claims() {
     let mut world = world();
     let escrow = open(&mut world, 2, 600_000);
     let good = receipt(&world, report(0));
@@ -163,11 +163,11 @@ fn claims_that_do_not_hold_are_refused() {
     let mut forged = good;
     forged.report.fuel += 1;
     let forged = world.one(&key(1), Operation::ClaimPart(ClaimPart { escrow, receipt: forged }));
-    assert!(matches!(forged.rejection(), Some(Rejection::ReceiptSignature(_))));
+    assert!(matches!(forged.rejection(), Some(Rejection::BadHostSignature)));
     assert!(matches!(claim(&mut world, escrow, 2).rejection(), Some(Rejection::UnknownPart { .. })));
     let short = open(&mut world, 1, WINDOW_MS + RULING_MS - 1);
     assert!(matches!(claim(&mut world, short, 0).rejection(), Some(Rejection::DeadlineTooFar { .. })));
-    assert!(matches!(dispute(&mut world, &alice(), escrow, 0).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(dispute(&mut world, &alice(), escrow, 0).rejection(), Some(Rejection::Unknown(_))));
     assert!(claim(&mut world, escrow, 0).is_executed());
     assert!(matches!(dispute(&mut world, &bob(), escrow, 0).rejection(), Some(Rejection::NotOpener { .. })));
     let early = world.one(&key(2), Operation::RuleClaim(RuleClaim { escrow, part: 0, pay: true }));
@@ -177,12 +177,12 @@ fn claims_that_do_not_hold_are_refused() {
     let mut world = unbonded;
     let escrow = open(&mut world, 1, 1_000_000_000);
     let refused = claim(&mut world, escrow, 0);
-    let needed = Rejection::BondTooSmall { duty: StakeRole::Host, needed: Uftns(10 * PART.0), bonded: Uftns::ZERO };
+    let needed = Rejection::BondTooSmall { role: StakeRole::Host, needed: Uftns(10 * PART.0), bonded: Uftns::ZERO };
     assert_eq!(refused.rejection(), Some(&needed));
 }
 
 #[test]
-fn clocks_of_claims_stand_still_while_everything_is_frozen() {
+fn global_freeze_pauses_claim_deadlines() {
     let mut world = world();
     let escrow = open(&mut world, 1, WINDOW_MS + RULING_MS + 1_000);
     claim(&mut world, escrow, 0);
@@ -202,13 +202,13 @@ fn clocks_of_claims_stand_still_while_everything_is_frozen() {
 }
 
 #[test]
-fn purposes_are_declared_once_and_corrected_by_two_reviewers() {
+fn two_reviewers_can_reclassify_purpose() {
     let mut world = world();
     let escrow = open(&mut world, 1, 600_000);
     let declare = |purpose| Operation::DeclarePurpose(DeclarePurpose { escrow, purpose });
     let correct = |purpose| Operation::ReclassifyPurpose(ReclassifyPurpose { escrow, purpose });
     let in_force = |world: &World| query::purpose(&world.state, &escrow).unwrap().unwrap().in_force;
-    assert!(matches!(world.one(&key(2), correct(Purpose::Luxury)).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(world.one(&key(2), correct(Purpose::Luxury)).rejection(), Some(Rejection::Unknown(_))));
     assert!(matches!(world.one(&bob(), declare(Purpose::Luxury)).rejection(), Some(Rejection::NotOpener { .. })));
     assert!(world.one(&alice(), declare(Purpose::DisasterResponse)).is_executed());
     let twice = world.one(&alice(), declare(Purpose::ClimateAdaptation));
@@ -221,7 +221,7 @@ fn purposes_are_declared_once_and_corrected_by_two_reviewers() {
     assert_eq!(in_force(&world), Purpose::ProofOfWork);
 }
 
-/// Alice declares a purpose, two reviewers say another; gives what it cost her and her reputation then.
+/// Has two reviewers reclassify Alice's declared purpose. Returns her penalty and her new reputation.
 fn corrected(world: &mut World, declared: Purpose, found: Purpose) -> (u64, u32) {
     let escrow = open(world, 3, 600_000);
     let declare = Operation::DeclarePurpose(DeclarePurpose { escrow, purpose: declared });
@@ -236,20 +236,20 @@ fn corrected(world: &mut World, declared: Purpose, found: Purpose) -> (u64, u32)
 }
 
 #[test]
-fn a_false_purpose_costs_the_difference_a_penalty_and_reputation() {
-    // Three parts of 10,000; 95 % of that was pretended, a tenth comes on top.
+fn overstated_purpose_costs_money_and_reputation() {
+    // The task has three parts of 10,000. Alice pays 95 % of that for the overstated priority, plus a 10 % penalty.
     let mut world = self::world();
     let treasury = query::totals(&world.state).unwrap().treasury.0;
     assert_eq!(corrected(&mut world, Purpose::DisasterResponse, Purpose::Luxury), (28_500 + 3_000, 450));
     assert_eq!(query::totals(&world.state).unwrap().treasury.0 - treasury, 31_500);
-    // Education counts 2.0 where Alice is: half of that was pretended.
+    // Education has a priority factor of 2.0 in Alice's region, so half of the priority was overstated.
     assert_eq!(corrected(&mut world, Purpose::Education, Purpose::GeneralResearch), (15_000 + 3_000, 400));
-    // Modesty and words that say the same cost nothing.
+    // There is no penalty if the new purpose has the same or a higher priority.
     assert_eq!(corrected(&mut world, Purpose::GeneralResearch, Purpose::ClimateScience), (0, 400));
 }
 
 #[test]
-fn a_false_purpose_costs_once_and_at_most_what_there_is() {
+fn purpose_penalty_applies_once_up_to_balance() {
     let mut world = self::world();
     let escrow = open(&mut world, 3, 600_000);
     let declare = DeclarePurpose { escrow, purpose: Purpose::ClimateAdaptation };
@@ -263,7 +263,7 @@ fn a_false_purpose_costs_once_and_at_most_what_there_is() {
     };
     say(&mut world, 2, Purpose::ProofOfWork);
     match say(&mut world, 3, Purpose::ProofOfWork) {
-        // 98 % of 30,000, and what is left of the penalty's 3,000.
+        // Alice pays 98 % of 30,000, and as much of the 3,000 penalty as her balance still covers.
         Outcome::Executed { effect: Effect::PurposeFalse(PurposeFalse { difference, penalty, .. }), .. } => {
             assert_eq!((difference.0, penalty.0), (29_400, left - 29_400));
         }
@@ -283,9 +283,9 @@ fn cancel(world: &mut World, who: &SecretKey, escrow: EscrowId) -> Outcome {
 }
 
 #[test]
-fn what_nobody_can_claim_comes_back_at_once() {
+fn unclaimable_escrow_is_refunded_at_once() {
     let mut world = world();
-    // Too short to dispute a claim and rule on it.
+    // This deadline is too short to dispute a claim and rule on it.
     let escrow = open(&mut world, 2, WINDOW_MS + RULING_MS - 100);
     assert!(matches!(cancel(&mut world, &bob(), escrow).rejection(), Some(Rejection::NotOpener { .. })));
     assert!(cancel(&mut world, &alice(), escrow).is_executed());
@@ -297,7 +297,7 @@ fn what_nobody_can_claim_comes_back_at_once() {
 }
 
 #[test]
-fn a_host_has_time_to_claim_what_it_did_before_the_rest_comes_back() {
+fn host_can_claim_before_refund() {
     let mut world = world();
     let escrow = open(&mut world, 2, 600_000);
     assert!(cancel(&mut world, &alice(), escrow).is_executed());

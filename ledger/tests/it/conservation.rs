@@ -1,4 +1,5 @@
-//! Random blocks against an auditor that predicts every balance without calling the ledger's arithmetic.
+//! Property test: random blocks are checked against an auditor that predicts every balance without using the ledger's
+//! arithmetic.
 
 use crate::common::{self, World, alice, bob, id_of, key, operator};
 use mesh30k_ledger::execute::execute;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 
 const DEPOSIT: i128 = 1_000_000;
 
-/// What the auditor knows: balances, and what is to come back when.
+/// Independent model of the balances and the pending refunds.
 #[derive(Default)]
 struct Auditor {
     balances: BTreeMap<AccountId, i128>,
@@ -150,7 +151,7 @@ fn action() -> impl Strategy<Value = Action> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
-    fn the_auditor_and_the_ledger_agree(
+    fn auditor_and_ledger_agree(
         blocks in proptest::collection::vec((1..4_000_u64, proptest::collection::vec((0..8_usize, action()), 0..10)), 1..12)
     ) {
         let mut world = World::new();
@@ -168,7 +169,7 @@ proptest! {
             for (who, action) in &steps {
                 let from = id_of(&people[*who]);
                 let known = query::account(&world.state, &from).unwrap().is_some();
-                // Who owns nothing at the block's beginning has no account perhaps; such are tested elsewhere.
+                // Skip senders that have no account at the start of the block. Other tests cover that case.
                 if !known {
                     continue;
                 }

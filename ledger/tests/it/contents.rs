@@ -1,4 +1,4 @@
-//! Content for sale and royalties up its provenance.
+//! Content sales, and royalties along the provenance graph.
 
 use crate::common::{World, alice, bob, id_of, key};
 use mesh30k_ledger::features::content::{ContentParent, ContentShare};
@@ -33,7 +33,7 @@ fn buy(world: &mut World, who: &SecretKey, name: &[u8], max: u64) -> Outcome {
 }
 
 #[test]
-fn a_use_pays_owners_parents_and_grandparents() {
+fn purchase_pays_owners_and_ancestors() {
     let mut world = World::new();
     register(&mut world, &key(2), content(b"data", vec![share(&key(2), 1_000_000)], vec![], 0));
     register(&mut world, &key(3), content(b"base", vec![share(&key(3), 1_000_000)], vec![parent(b"data", 100_000)], 0));
@@ -52,7 +52,8 @@ fn a_use_pays_owners_parents_and_grandparents() {
     );
     let after = [key(2), key(3), key(4), bob()].map(|key| world.balance(&id_of(&key)));
     let earned: Vec<u64> = after.iter().zip(before).map(|(after, before)| after - before).collect();
-    // 2,000 to the base (200 of it on to the data), 500 to the data, 7,501 to the owners: 4,500 and 3,000, one left over.
+    // Of the 10,001 uFTNS price, the base model gets 2,000 and passes 200 on to the data. The data also gets 500
+    // directly. The owners split the remaining 7,501 into 4,500 and 3,000, which leaves 1 for the treasury.
     assert_eq!(earned, [500 + 200, 1_800, 4_500, 3_000]);
     assert_eq!(query::totals(&world.state).unwrap().treasury, Uftns(1));
     let data = query::content(&world.state, &Hash::of(b"data")).unwrap().unwrap();
@@ -60,13 +61,13 @@ fn a_use_pays_owners_parents_and_grandparents() {
 }
 
 #[test]
-fn only_who_paid_rates_and_once() {
+fn only_buyers_rate_and_only_once() {
     let mut world = World::new();
     register(&mut world, &bob(), content(b"paper", vec![share(&bob(), 1_000_000)], vec![], 10));
     let rate = |world: &mut World, who: &SecretKey, stars| {
         world.one(who, Operation::RateContent(RateContent { content: Hash::of(b"paper"), stars }))
     };
-    assert!(matches!(rate(&mut world, &alice(), 5).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(rate(&mut world, &alice(), 5).rejection(), Some(Rejection::Unknown(_))));
     assert!(matches!(buy(&mut world, &alice(), b"paper", 9).rejection(), Some(Rejection::OutOfBounds { max: 9, .. })));
     assert!(buy(&mut world, &alice(), b"paper", 10).is_executed());
     assert!(matches!(rate(&mut world, &alice(), 0).rejection(), Some(Rejection::OutOfBounds { .. })));
@@ -77,22 +78,22 @@ fn only_who_paid_rates_and_once() {
 }
 
 #[test]
-fn content_that_does_not_add_up_is_refused() {
+fn rejects_inconsistent_content_registration() {
     let mut world = World::new();
     let own = || vec![share(&bob(), 1_000_000)];
     register(&mut world, &bob(), content(b"one", own(), vec![], 0));
     let seventeen = (0..17).map(|n| share(&key(100 + n), 1)).collect();
     let cases = [
-        ("OutOfBounds { field: \"owners", content(b"x", vec![], vec![], 1)),
-        ("OutOfBounds { field: \"owners", content(b"x", seventeen, vec![], 1)),
-        ("OutOfBounds { field: \"share (ppm)", content(b"x", vec![share(&bob(), 0)], vec![], 1)),
-        ("OutOfBounds { field: \"shares together", content(b"x", vec![share(&bob(), 999_999)], vec![], 1)),
+        ("OutOfBounds { field: Owners", content(b"x", vec![], vec![], 1)),
+        ("OutOfBounds { field: Owners", content(b"x", seventeen, vec![], 1)),
+        ("OutOfBounds { field: Share", content(b"x", vec![share(&bob(), 0)], vec![], 1)),
+        ("OutOfBounds { field: ShareSum", content(b"x", vec![share(&bob(), 999_999)], vec![], 1)),
         ("AlreadyDone", content(b"x", vec![share(&bob(), 500_000); 2], vec![], 1)),
         ("NotOwner", content(b"x", vec![share(&alice(), 1_000_000)], vec![], 1)),
         ("AlreadyDone", content(b"one", own(), vec![], 1)),
-        ("Unknown {", content(b"x", own(), vec![parent(b"nothing", 1)], 1)),
-        ("Unknown {", content(b"x", own(), vec![parent(b"x", 1)], 1)),
-        ("OutOfBounds { field: \"royalty", content(b"x", own(), vec![parent(b"one", 500_001)], 1)),
+        ("Unknown(", content(b"x", own(), vec![parent(b"nothing", 1)], 1)),
+        ("Unknown(", content(b"x", own(), vec![parent(b"x", 1)], 1)),
+        ("OutOfBounds { field: Royalty", content(b"x", own(), vec![parent(b"one", 500_001)], 1)),
         ("AlreadyDone", content(b"x", own(), vec![parent(b"one", 1); 2], 1)),
     ];
     for (name, op) in cases {
@@ -100,8 +101,8 @@ fn content_that_does_not_add_up_is_refused() {
         assert!(format!("{:?}", outcome.rejection().unwrap()).starts_with(name), "{name}: {outcome:?}");
     }
     assert!(matches!(buy(&mut world, &alice(), b"one", 9).rejection(), Some(Rejection::ZeroAmount)), "not for sale");
-    assert!(matches!(buy(&mut world, &alice(), b"x", 9).rejection(), Some(Rejection::Unknown { .. })));
-    // Eight levels and no ninth.
+    assert!(matches!(buy(&mut world, &alice(), b"x", 9).rejection(), Some(Rejection::Unknown(_))));
+    // Provenance depth is limited to eight levels.
     let mut last = b"one".to_vec();
     for level in 2..=9_u8 {
         let outcome = register(&mut world, &bob(), content(&[level], own(), vec![parent(&last, 500_000)], 1));
@@ -113,7 +114,7 @@ fn content_that_does_not_add_up_is_refused() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn every_unit_paid_arrives(price in 1..1_000_000_000_u64, edges in proptest::collection::vec((0..8_usize, 1..120_000_u32), 0..20)) {
+    fn purchase_distributes_full_price(price in 1..1_000_000_000_u64, edges in proptest::collection::vec((0..8_usize, 1..120_000_u32), 0..20)) {
         let mut world = World::new();
         for n in 0..8_u8 {
             let mut parents: Vec<ContentParent> = Vec::new();
@@ -127,7 +128,7 @@ proptest! {
             let outcome = register(&mut world, &bob(), content(&[n], owners, parents, price));
             prop_assert!(outcome.is_executed());
         }
-        // Conservation is checked by every block of the world; here: the buyer pays the price and its fee, no more.
+        // `World` checks conservation after every block. This checks that the buyer pays exactly the price and the fee.
         let before = world.balance(&id_of(&alice()));
         let outcome = buy(&mut world, &alice(), &[7], u64::MAX);
         prop_assert!(outcome.is_executed());

@@ -1,4 +1,4 @@
-//! Contributions and the emission under the cap.
+//! Contribution rewards, and emission under the supply cap.
 
 use crate::common::{self, World, alice, key};
 use mesh30k_ledger::features::emission::Contribution;
@@ -10,7 +10,7 @@ use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{Hash, PERIOD_MS, Uftns};
 use proptest::prelude::*;
 
-/// What reviewers look at.
+/// The contribution kinds that need attestation by reviewers.
 const ATTESTED: [Contribution; 7] = [
     Contribution::Data,
     Contribution::Model,
@@ -39,7 +39,7 @@ fn attest(world: &mut World, n: u8, evidence: &[u8]) -> Outcome {
     world.one(&key(n), Operation::AttestContribution(op))
 }
 
-/// Claims, attests twice; gives what was paid.
+/// Submits a claim and two attestations. Returns the amount paid.
 fn earn(world: &mut World, kind: Contribution, evidence: &[u8], amount: u64) -> u64 {
     assert!(claim(world, kind, evidence, amount).is_executed());
     assert!(attest(world, 2, evidence).is_executed());
@@ -50,7 +50,7 @@ fn earn(world: &mut World, kind: Contribution, evidence: &[u8], amount: u64) -> 
 }
 
 #[test]
-fn a_kind_is_paid_from_its_own_share_of_the_period() {
+fn each_kind_is_capped_by_its_share() {
     let mut world = world(1_000_000, 10_000_000);
     let minted = query::totals(&world.state).unwrap().minted.0;
     assert_eq!(earn(&mut world, Contribution::Data, b"a", 100_000), 100_000);
@@ -67,7 +67,7 @@ fn a_kind_is_paid_from_its_own_share_of_the_period() {
 }
 
 #[test]
-fn nothing_is_minted_above_the_cap() {
+fn rewards_never_exceed_supply_cap() {
     let mut world = world(1_000_000, 30_000);
     assert_eq!(earn(&mut world, Contribution::Model, b"a", 100_000), 30_000);
     assert_eq!(earn(&mut world, Contribution::Safety, b"b", 100_000), 0);
@@ -76,14 +76,14 @@ fn nothing_is_minted_above_the_cap() {
 }
 
 #[test]
-fn claims_need_two_others_and_evidence_of_their_own() {
+fn claims_need_two_reviewers_and_unique_evidence() {
     let mut world = world(1_000_000, 10_000_000);
     assert_eq!(claim(&mut world, Contribution::Data, b"x", 0).rejection(), Some(&Rejection::ZeroAmount));
     assert!(claim(&mut world, Contribution::Data, b"x", 5).is_executed());
     let again = claim(&mut world, Contribution::Model, b"x", 5);
     assert!(matches!(again.rejection(), Some(Rejection::AlreadyDone(_))));
-    assert!(matches!(attest(&mut world, 1, b"x").rejection(), Some(Rejection::NotInOffice { .. })));
-    assert!(matches!(attest(&mut world, 2, b"y").rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(attest(&mut world, 1, b"x").rejection(), Some(Rejection::MissingRole { .. })));
+    assert!(matches!(attest(&mut world, 2, b"y").rejection(), Some(Rejection::Unknown(_))));
     assert!(attest(&mut world, 2, b"x").is_executed());
     assert!(matches!(attest(&mut world, 2, b"x").rejection(), Some(Rejection::AlreadyDone(_))));
     assert!(attest(&mut world, 4, b"x").is_executed());
@@ -95,7 +95,7 @@ fn claims_need_two_others_and_evidence_of_their_own() {
 }
 
 #[test]
-fn nobody_claims_what_the_ledger_pays_by_itself() {
+fn automatic_rewards_cannot_be_claimed() {
     let mut world = world(1_000_000, 10_000_000);
     for kind in Contribution::ALL {
         let outcome = claim(&mut world, kind, kind.as_str().as_bytes(), 5);
@@ -105,7 +105,7 @@ fn nobody_claims_what_the_ledger_pays_by_itself() {
 }
 
 #[test]
-fn shares_are_all_of_the_emission() {
+fn shares_sum_to_full_emission() {
     let sum: u64 = Contribution::ALL.iter().map(|kind| kind.share_ppm()).sum();
     assert_eq!(sum, 1_000_000);
     for kind in Contribution::ALL {
@@ -116,7 +116,7 @@ fn shares_are_all_of_the_emission() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn a_period_never_mints_more_than_its_emission(
+    fn period_never_mints_more_than_emission(
         emission in 0..3_000_000_u64, cap in 0..3_000_000_u64,
         claims in proptest::collection::vec((0..ATTESTED.len(), 1..2_000_000_u64), 1..12)
     ) {

@@ -1,4 +1,4 @@
-//! Where accounts are and how renewable nodes are: said by themselves, attested by others, and what a region may bring in a day.
+//! Declared regions and renewable shares, their attestation, and the daily limit on regional discounts.
 
 use crate::common::tasks::{PART, RESERVE, mesh, open, receipt, report};
 use crate::common::{self, World, alice, bob, genesis, id_of, key, operator, region};
@@ -34,7 +34,7 @@ fn in_force(outcome: &Outcome) -> bool {
     }
 }
 
-/// Kenya is in the access list.
+/// Returns a declaration for Kenya, which is on the access list.
 fn ke() -> Declaration {
     Declaration::Region(region("KE"))
 }
@@ -49,7 +49,7 @@ fn pay(world: &mut World, who: &SecretKey, escrow: EscrowId, part: u32) -> Price
 }
 
 #[test]
-fn a_region_brings_nothing_before_two_others_attest_it() {
+fn declared_region_needs_two_attestations() {
     let mut world = mesh(World::new());
     let premium =
         |world: &World| needed_reserve(&world.state, &id_of(&bob()), PART, &Hash::of(b"module")).unwrap().premium;
@@ -62,30 +62,28 @@ fn a_region_brings_nothing_before_two_others_attest_it() {
         "not where it was before either"
     );
     assert_eq!(premium(&world), Uftns(2_000));
-    assert!(matches!(world.one(&operator(), attest(&bob(), ke())).rejection(), Some(Rejection::NotInOffice { .. })));
-    // A reviewer and an oracle; the same word twice is one.
+    assert!(matches!(world.one(&operator(), attest(&bob(), ke())).rejection(), Some(Rejection::MissingRole { .. })));
+    // A reviewer and an oracle attest. A repeated attestation does not count twice.
     assert!(!in_force(&world.one(&key(4), attest(&bob(), ke()))));
     assert!(matches!(world.one(&key(4), attest(&bob(), ke())).rejection(), Some(Rejection::AlreadyDone(_))));
     assert_eq!(premium(&world), Uftns(2_000));
     assert!(in_force(&world.one(&key(1), attest(&bob(), ke()))));
     assert_eq!(premium(&world), Uftns::ZERO);
-    assert!(
-        matches!(world.one(&key(2), attest(&bob(), ke())).rejection(), Some(Rejection::Unknown { .. })),
-        "it is done"
-    );
+    assert!(matches!(world.one(&key(2), attest(&bob(), ke())).rejection(), Some(Rejection::Unknown(_))), "it is done");
 
-    // Whoever moves is nowhere until that is attested; words on the old place do not count for the new one.
+    // After a change of region, the account has no attested region until the new one is attested. Old attestations do
+    // not carry over.
     let de = Declaration::Region(region("DE"));
     assert!(!in_force(&world.one(&bob(), declare(de))));
     assert_eq!(premium(&world), Uftns(2_000));
     world.must(&key(2), attest(&bob(), de));
     assert!(!in_force(&world.one(&bob(), declare(ke()))));
-    assert!(matches!(world.one(&key(3), attest(&bob(), de)).rejection(), Some(Rejection::Unknown { .. })));
-    assert!(!in_force(&world.one(&key(2), attest(&bob(), ke()))), "counted anew");
+    assert!(matches!(world.one(&key(3), attest(&bob(), de)).rejection(), Some(Rejection::Unknown(_))));
+    assert!(!in_force(&world.one(&key(2), attest(&bob(), ke()))), "the attestation count restarts");
 }
 
 #[test]
-fn a_renewable_share_rises_by_attestation_and_falls_at_once() {
+fn only_renewable_share_increase_needs_attestation() {
     let mut world = mesh(World::new());
     let share = |world: &World| query::node(&world.state, NodeId(1)).unwrap().unwrap().renewable_ppm;
     assert_eq!(share(&world), 500_000);
@@ -103,7 +101,10 @@ fn a_renewable_share_rises_by_attestation_and_falls_at_once() {
     assert!(in_force(&world.one(&key(3), attest(&key(1), Declaration::RenewablePpm(800_000)))));
     assert_eq!(share(&world), 800_000);
     assert!(greener(&mut world).is_executed());
-    assert!(in_force(&world.one(&key(1), declare(Declaration::RenewablePpm(100_000)))), "nobody gains by less");
+    assert!(
+        in_force(&world.one(&key(1), declare(Declaration::RenewablePpm(100_000)))),
+        "a lower share needs no attestation"
+    );
     assert_eq!(share(&world), 100_000);
     assert!(matches!(
         world.one(&bob(), declare(Declaration::RenewablePpm(1))).rejection(),
@@ -112,16 +113,16 @@ fn a_renewable_share_rises_by_attestation_and_falls_at_once() {
 }
 
 #[test]
-fn what_a_region_takes_off_has_an_end_every_day() {
+fn regional_discount_has_daily_limit() {
     let mut genesis = genesis();
     genesis.parameters.0.insert(Parameter::AccessAllowance, 4_000);
     let mut world = mesh(World::of(genesis));
-    // 30 % of a base of 5,000 each.
+    // Each discount is 30 % of a base price of 5,000.
     let escrow = open(&mut world, 6, 3 * PERIOD_MS);
     let discounts: Vec<u64> = (0..4).map(|part| pay(&mut world, &alice(), escrow, part).discount.0).collect();
     assert_eq!(discounts, [1_500, 1_500, 1_000, 0]);
     let price = pay(&mut world, &alice(), escrow, 4);
-    // Work makes the next a little cheaper.
+    // The base price drops slightly after each paid part.
     let share = |price: &Price| Uftns(price.base.0 * 3 / 10);
     assert_eq!((price.discount, price.unfunded, price.premium), (Uftns::ZERO, share(&price), Uftns::ZERO));
     world.run(PERIOD_MS, vec![]);
@@ -129,9 +130,10 @@ fn what_a_region_takes_off_has_an_end_every_day() {
     assert_eq!((price.discount, price.unfunded), (share(&price), Uftns::ZERO), "a new day");
 }
 
-/// Terms are those of the day the money was set aside: who leaves the list meanwhile owes no premium, and gets no discount.
+/// Access-list membership is recorded when the escrow is opened. An account that leaves the access list afterwards pays
+/// no premium and gets no discount.
 #[test]
-fn what_is_voted_or_attested_later_does_not_make_a_reserve_too_small() {
+fn later_changes_do_not_exhaust_reserve() {
     let mut world = mesh(World::new());
     let open = EscrowOpen {
         task: Hash::of(b"task"),
@@ -139,7 +141,7 @@ fn what_is_voted_or_attested_later_does_not_make_a_reserve_too_small() {
         capability: Capabilities::COMPUTE,
         parts: 1,
         amount_per_part: PART,
-        // Too little for a premium, enough for the carbon.
+        // This covers the carbon charge but not a premium.
         reserve_per_part: Uftns(713),
         release_deadline: world.now().plus_ms(600_000),
     };

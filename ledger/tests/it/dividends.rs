@@ -1,4 +1,7 @@
-//! Dividends: by the lowest point of the quarter, exact, paid on touch, at no cost for those nobody touches.
+//! Dividends, which are based on an account's lowest balance in the quarter.
+//!
+//! The ledger pays them lazily, the next time that a block touches (updates) the account. Idle accounts therefore add
+//! no processing cost.
 
 use crate::common::{World, alice, bob, genesis, id_of, key, operator};
 use mesh30k_ledger::features::dividends::QUARTERS_KEPT;
@@ -19,7 +22,7 @@ fn world(holders: u64) -> World {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns(TREASURY);
     genesis.parameters.0.insert(Parameter::DividendQuarterMs, QUARTER_MS);
-    // Simple figures; the factors have a test of their own.
+    // Disable the weighting factors and fees to keep the numbers simple. The factors have their own test.
     for parameter in [Parameter::DividendRolePpm, Parameter::DividendHoldingPpm, Parameter::BaseFee] {
         genesis.parameters.0.insert(parameter, 0);
     }
@@ -36,7 +39,7 @@ fn pay(world: &mut World, from: &SecretKey, to: &AccountId, amount: u64) {
     assert!(world.one(from, op).is_executed());
 }
 
-/// A block after the end of the quarter; what it says of its own accord.
+/// Executes an empty block after the end of the quarter and returns its due events.
 fn end_quarter(world: &mut World) -> Vec<DueEvent> {
     world.run(QUARTER_MS, vec![]).1.due
 }
@@ -50,7 +53,7 @@ fn pool_of(events: &[DueEvent]) -> u64 {
 }
 
 #[test]
-fn the_end_of_a_quarter_costs_the_same_for_any_number_of_holders() {
+fn quarter_end_cost_is_independent_of_holders() {
     let changed = |holders| {
         let (_, execution) = world(holders).try_run(QUARTER_MS, vec![]).unwrap();
         execution.changes.keys().filter(|key| b"acegt".contains(&key[0])).count()
@@ -59,15 +62,15 @@ fn the_end_of_a_quarter_costs_the_same_for_any_number_of_holders() {
 }
 
 #[test]
-fn the_lowest_point_counts_and_late_money_earns_nothing() {
+fn dividend_uses_lowest_balance_of_quarter() {
     let mut world = world(0);
     let (rich, poor, late) = (id_of(&alice()), id_of(&bob()), id_of(&operator()));
     let held = |world: &World| query::globals(&world.state).unwrap().quarter.low.0;
     let all = held(&world);
-    // Bob is down to 1,000 FTNS for a block and has everything again; the operator has it meanwhile.
+    // Bob's balance drops to 1,000 FTNS for one block, while the operator holds the rest.
     pay(&mut world, &bob(), &late, Uftns::ftns(4_000).0);
     pay(&mut world, &operator(), &poor, Uftns::ftns(4_000).0);
-    // Within one block nothing is lost: what counts is what blocks leave.
+    // A round trip within one block has no effect, because only end-of-block balances count.
     let there = world
         .signed(&alice(), Operation::Transfer(Transfer { to: late, amount: Uftns::ftns(9_000), memo: String::new() }));
     let back = world.signed(
@@ -79,7 +82,11 @@ fn the_lowest_point_counts_and_late_money_earns_nothing() {
     let (was_rich, was_poor) = (world.balance(&rich), world.balance(&poor));
     let pool = pool_of(&end_quarter(&mut world));
     assert_eq!(pool, TREASURY / 2);
-    assert_eq!((world.balance(&rich), world.balance(&poor)), (was_rich, was_poor), "nobody is paid before a touch");
+    assert_eq!(
+        (world.balance(&rich), world.balance(&poor)),
+        (was_rich, was_poor),
+        "no account is paid until it is accessed"
+    );
     let events = {
         let op = Operation::Transfer(Transfer { to: poor, amount: Uftns(1), memo: String::new() });
         let signed = world.signed(&alice(), op);
@@ -92,19 +99,19 @@ fn the_lowest_point_counts_and_late_money_earns_nothing() {
     assert_eq!(world.balance(&rich), was_rich - 1 + share(10_000));
     assert_eq!(world.balance(&poor), was_poor + 1 + share(1_000));
     assert!(events.contains(&DueEvent::DividendPaid { account: poor, amount: Uftns(share(1_000)) }));
-    // A second touch pays nothing more.
+    // Touching the account again pays nothing more.
     pay(&mut world, &alice(), &poor, 1);
     assert_eq!(world.balance(&poor), was_poor + 2 + share(1_000));
 }
 
 #[test]
-fn bonded_money_and_money_held_before_earn_more() {
+fn bonded_and_long_held_balances_earn_more() {
     let mut genesis = world(0).genesis;
     genesis.parameters.0.insert(Parameter::DividendRolePpm, 500_000);
     genesis.parameters.0.insert(Parameter::DividendHoldingPpm, 1_000_000);
     let mut world = World::of(genesis);
     let (plain, bonded) = (id_of(&key(1)), id_of(&key(2)));
-    let bond = Bond { duty: StakeRole::Host, amount: Uftns::ftns(1_000) };
+    let bond = Bond { role: StakeRole::Host, amount: Uftns::ftns(1_000) };
     assert!(world.one(&key(2), Operation::Bond(bond)).is_executed());
     end_quarter(&mut world);
     end_quarter(&mut world);
@@ -112,8 +119,9 @@ fn bonded_money_and_money_held_before_earn_more() {
     for to in [plain, bonded] {
         pay(&mut world, &alice(), &to, 1);
     }
-    // Both held 1,000 FTNS for two quarters. In the first, nothing was seasoned and the bond was not there at its beginning; in the
-    // second, half was seasoned: weights of 1 and 1, then 1.5 and 2.
+    // Both accounts held 1,000 FTNS for two quarters. In the first quarter, both weights are 1: nothing is long-held
+    // yet, and the bond was added mid-quarter. In the second quarter, half of each balance is long-held. The weights
+    // are then 1.5 without the bond and 2 with it.
     let earned = [world.balance(&plain) - before[0] - 1, world.balance(&bonded) - before[1] - 1];
     let record = |n| query::dividend(&world.state, n).unwrap().unwrap();
     let (first, second) = (record(0), record(1));
@@ -128,7 +136,7 @@ fn bonded_money_and_money_held_before_earn_more() {
 }
 
 #[test]
-fn what_nobody_comes_for_returns_to_the_treasury() {
+fn unclaimed_dividends_return_to_treasury() {
     let mut world = world(3);
     let sleeper = KeyPolicy::single(PublicKey(Hash::of(&0_u64.to_le_bytes()).0)).account();
     let first = pool_of(&end_quarter(&mut world));
@@ -136,10 +144,11 @@ fn what_nobody_comes_for_returns_to_the_treasury() {
         assert!(query::dividend(&world.state, 0).unwrap().is_some(), "quarter {quarter}");
         end_quarter(&mut world);
     }
-    // The proposer is touched by fees only, and there are none: nobody took anything of the first quarter.
+    // The ledger pays a dividend only when a block updates the account. Fees are zero, so not even the proposer's
+    // account was updated, and no account collected the first quarter's dividend.
     assert!(query::dividend(&world.state, 0).unwrap().is_none());
     assert!(first > 0);
-    // Quarters 1 to 8 are still owed to the sleeper, each rounded down.
+    // The idle account is still owed quarters 1 to 8, each rounded down.
     let owed: u64 = (1..=QUARTERS_KEPT)
         .map(|n| {
             let record = query::dividend(&world.state, n).unwrap().unwrap();
@@ -148,7 +157,7 @@ fn what_nobody_comes_for_returns_to_the_treasury() {
         .sum();
     pay(&mut world, &alice(), &sleeper, 1);
     assert_eq!(world.balance(&sleeper), 101 + owed);
-    // Long absences are caught up with in a bounded number of steps.
+    // An account that was idle for a long time catches up in a bounded number of steps.
     for _ in 0..200 {
         world.run(QUARTER_MS, vec![]);
     }

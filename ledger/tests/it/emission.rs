@@ -1,4 +1,4 @@
-//! What the ledger pays out of the emission by itself: validators for their seats, hosts for work that others paid for.
+//! Automatic emission rewards: validators earn for their time in the validator set, and hosts for paid work.
 
 use crate::common::tasks::{mesh, receipt, report};
 use crate::common::{self, World, alice, bob, id_of, key, operator, prove, two_votes};
@@ -18,17 +18,17 @@ use proptest::prelude::*;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// From the genesis, at eight in the morning.
+/// The time from genesis (08:00) to midnight.
 const TO_MIDNIGHT_MS: u64 = 16 * HOUR_MS;
-/// A tenth of a day's emission, for each of the two kinds.
+/// The daily budget for validator rewards: 10 % of the daily emission. The hosting budget is the same.
 const SHARE: u64 = 100_000_000;
 
-/// What a seat is paid for so long.
+/// Returns the reward for serving as a validator for `held_ms`.
 fn seat(held_ms: u64) -> u64 {
     u64::try_from(u128::from(SHARE) * u128::from(held_ms) / u128::from(21 * DAY_MS)).unwrap()
 }
 
-/// Whom a block paid for what.
+/// Returns the recipients and amounts of the emission payments of kind `asked`.
 fn paid(events: &[DueEvent], asked: Contribution) -> Vec<(AccountId, u64)> {
     let of_kind = events.iter().filter_map(|event| match event {
         DueEvent::EmissionPaid { account, kind, amount } if *kind == asked => Some((*account, amount.0)),
@@ -37,7 +37,7 @@ fn paid(events: &[DueEvent], asked: Contribution) -> Vec<(AccountId, u64)> {
     of_kind.collect()
 }
 
-/// The same for everybody.
+/// Pairs every account with the same amount.
 fn each(accounts: &[AccountId], amount: u64) -> Vec<(AccountId, u64)> {
     accounts.iter().map(|id| (*id, amount)).collect()
 }
@@ -47,14 +47,18 @@ fn validators_paid(world: &mut World, after_ms: u64) -> Vec<(AccountId, u64)> {
 }
 
 #[test]
-fn validators_are_paid_when_a_day_is_over_and_nobody_asks() {
+fn validators_are_paid_automatically_at_day_end() {
     let mut world = World::new();
     assert_eq!(validators_paid(&mut world, TO_MIDNIGHT_MS - 1), []);
     let accounts: Vec<AccountId> = (1..=4).map(|n| id_of(&key(n))).collect();
     let before: Vec<u64> = accounts.iter().map(|id| world.balance(id)).collect();
     let expected = seat(TO_MIDNIGHT_MS - 1);
     let coming = query::own_pay(&world.state, &accounts[0]).unwrap().seat.unwrap();
-    assert_eq!((coming.since, coming.amount.0), (world.genesis.time, expected), "what is coming was told before");
+    assert_eq!(
+        (coming.since, coming.amount.0),
+        (world.genesis.time, expected),
+        "the pending emission is reported in advance"
+    );
 
     let found = validators_paid(&mut world, 5_000);
     assert_eq!(found, each(&accounts, expected));
@@ -64,18 +68,18 @@ fn validators_are_paid_when_a_day_is_over_and_nobody_asks() {
     }
     assert_eq!(validators_paid(&mut world, HOUR_MS), [], "once");
 
-    // The chain stands still from one in the morning to noon of the day after the next: nobody validated meanwhile.
+    // The chain halts from 01:00 until noon two days later. Validators are not paid for that time.
     assert_eq!(validators_paid(&mut world, 2 * DAY_MS + 11 * HOUR_MS), each(&accounts, seat(HOUR_MS)));
     assert_eq!(validators_paid(&mut world, DAY_MS), []);
 }
 
-/// Node 1 or 2 is proven two votes at one height.
+/// Submits evidence that `validator` voted twice at one height.
 fn offend(world: &mut World, validator: u8) {
     world.must(&bob(), prove(two_votes(world.context, validator, 7)));
 }
 
 #[test]
-fn an_offender_is_paid_nothing_and_nobody_else_more() {
+fn offender_reward_is_withheld_not_redistributed() {
     let mut world = World::new();
     world.run(HOUR_MS, vec![]);
     offend(&mut world, 2);
@@ -85,7 +89,7 @@ fn an_offender_is_paid_nothing_and_nobody_else_more() {
     let others: Vec<AccountId> = [1, 3, 4].map(|n| id_of(&key(n))).to_vec();
     assert_eq!(validators_paid(&mut world, 5), each(&others, seat(TO_MIDNIGHT_MS - 1)));
 
-    // Of the day in which it comes free it is paid nothing either, of the next as everybody.
+    // The offender earns nothing for the day on which its jail term ends, and is paid normally from the next day.
     let free_after_ms = pay.locked_until.unwrap().since_ms(world.now());
     world.run(free_after_ms - HOUR_MS, vec![]);
     world.run(2 * HOUR_MS, vec![]);
@@ -95,7 +99,7 @@ fn an_offender_is_paid_nothing_and_nobody_else_more() {
 }
 
 #[test]
-fn a_seat_is_paid_for_as_long_as_it_was_held() {
+fn seat_reward_is_proportional_to_time_held() {
     let mut world = World::new();
     world.run(2 * HOUR_MS, vec![]);
     let mut seats = world.genesis.validators.0.clone();
@@ -109,7 +113,8 @@ fn a_seat_is_paid_for_as_long_as_it_was_held() {
     assert_eq!(validators_paid(&mut world, DAY_MS), each(&accounts(&alice()), seat(3 * HOUR_MS)));
 }
 
-/// Node 1 works and holds no seat: nothing touches its account by itself. Nothing costs a fee, and the access fund is empty.
+/// Returns a ledger in which node 1 is a host but not a validator, so no automatic payment updates its account. Fees
+/// are zero and the access fund is empty.
 fn workshop() -> World {
     let mut genesis = common::genesis();
     genesis.nodes[0].renewable_ppm = 1_000_000;
@@ -122,7 +127,7 @@ fn workshop() -> World {
     mesh(World::of(genesis))
 }
 
-/// Opens a task of one part; gives its release.
+/// Opens a one-part task and returns the operation that releases its payment.
 fn done(world: &mut World, from: &SecretKey, units: u64, renewable_ppm: u32) -> Operation {
     let task = Hash::of(&world.height().0.to_le_bytes());
     let most = Uftns(units * 8_000);
@@ -141,7 +146,7 @@ fn done(world: &mut World, from: &SecretKey, units: u64, renewable_ppm: u32) -> 
     Operation::EscrowRelease(EscrowRelease { escrow, receipt: receipt(world, report) })
 }
 
-/// So much work of node 1, paid at once.
+/// Pays node 1 for `units` of work and returns the price.
 fn work(world: &mut World, from: &SecretKey, units: u64, renewable_ppm: u32) -> Price {
     let release = done(world, from, units, renewable_ppm);
     match world.must(from, release).1 {
@@ -150,7 +155,8 @@ fn work(world: &mut World, from: &SecretKey, units: u64, renewable_ppm: u32) -> 
     }
 }
 
-/// Something is paid to the host: what that brings it for its work.
+/// Updates the host's account with a transfer, which makes the ledger pay any pending hosting reward. Returns that
+/// reward.
 fn touch(world: &mut World, after_ms: u64) -> u64 {
     let to = id_of(&key(1));
     let signed = world.signed(&bob(), Operation::Transfer(Transfer { to, amount: Uftns(1), memo: String::new() }));
@@ -163,13 +169,14 @@ fn touch(world: &mut World, after_ms: u64) -> u64 {
     sum
 }
 
-/// Half of what is lost to whoever pays itself: the premium less the green discount that there could be.
+/// Returns the expected hosting reward: (premium - maximum green discount) / 2. The numerator is what a requester would
+/// lose by paying its own host.
 fn brought(prices: &[Price]) -> u64 {
     prices.iter().map(|price| price.premium.0 - (price.base.0 * 15).div_ceil(100)).sum::<u64>() / 2
 }
 
 #[test]
-fn a_host_is_paid_for_a_day_when_something_touches_it_next() {
+fn host_reward_is_paid_on_next_touch() {
     let mut world = workshop();
     let host = id_of(&key(1));
     let prices = [work(&mut world, &bob(), 500, 0), work(&mut world, &bob(), 70, 1_000_000)];
@@ -180,7 +187,8 @@ fn a_host_is_paid_for_a_day_when_something_touches_it_next() {
     let (_, execution) = world.run(TO_MIDNIGHT_MS, vec![]);
     assert_eq!(paid(&execution.due, Contribution::Hosting), [], "the end of the day touches no host");
     assert!(!execution.changes.keys().any(|key| key.starts_with(b"a") && key.ends_with(&host.0)));
-    // Work of the next day comes first and is kept apart.
+    // Paying for the next day's work updates the account, which triggers the pending reward. The new work counts only
+    // towards the next day's reward.
     let later = work(&mut world, &bob(), 40, 0);
     let earned = query::earnings(&world.state, &host).unwrap().unwrap();
     assert_eq!(earned.hosting.0, brought(&prices));
@@ -189,7 +197,7 @@ fn a_host_is_paid_for_a_day_when_something_touches_it_next() {
 }
 
 #[test]
-fn work_long_past_brings_nothing() {
+fn uncollected_host_reward_expires() {
     let mut world = workshop();
     world.run(TO_MIDNIGHT_MS, vec![]);
     let first = work(&mut world, &bob(), 500, 0);
@@ -203,7 +211,7 @@ fn work_long_past_brings_nothing() {
 }
 
 #[test]
-fn an_offender_is_paid_for_no_work() {
+fn offender_earns_no_hosting_reward() {
     let mut world = mesh(World::new());
     work(&mut world, &bob(), 500, 0);
     let host = id_of(&key(1));
@@ -218,7 +226,7 @@ fn an_offender_is_paid_for_no_work() {
 }
 
 #[test]
-fn the_next_block_is_looked_at_before_its_day_has_begun() {
+fn selection_works_across_day_boundary() {
     let mut world = workshop();
     let release = done(&mut world, &bob(), 500, 0);
     let signed = world.signed(&bob(), release);
@@ -229,9 +237,10 @@ fn the_next_block_is_looked_at_before_its_day_has_begun() {
     assert!(touch(&mut world, DAY_MS) > 0);
 }
 
-/// One person pays itself for work and takes the premium out of the fund again, as somebody of the access list: that pays once.
+/// An attacker pays itself for work, then recovers the premium through an account on the access list. Only the first
+/// cycle earns a full reward.
 #[test]
-fn what_goes_round_in_the_access_fund_is_paid_for_once() {
+fn cycling_access_fund_is_rewarded_once() {
     let mut world = workshop();
     world.run(TO_MIDNIGHT_MS, vec![]);
     let mut earned = Vec::new();
@@ -246,13 +255,15 @@ fn what_goes_round_in_the_access_fund_is_paid_for_once() {
         world.run(DAY_MS, vec![]);
     }
     assert!(earned[0] > 0);
-    // What the fund once had is forgotten so slowly that a round brings what one more would after 90 days.
+    // Only growth of the access fund above its previous peak is rewarded. The recorded peak decays slowly, so a later
+    // cycle earns at most 1/90 of the first cycle's reward.
     assert!(earned[1..].iter().all(|later| later * PERIODS_KEPT <= earned[0]), "{earned:?}");
 }
 
-/// The same, but each round takes in a little more than the one before, and keeps it for a moment only.
+/// An attacker cycles premiums through the access fund. Each cycle pays in slightly more than the previous one and
+/// withdraws the amount at once.
 #[test]
-fn a_ladder_in_the_access_fund_is_paid_by_its_steps() {
+fn growing_cycles_earn_only_their_increments() {
     const STEPS: u64 = 8;
     let mut world = workshop();
     world.run(TO_MIDNIGHT_MS, vec![]);
@@ -266,12 +277,12 @@ fn a_ladder_in_the_access_fund_is_paid_by_its_steps() {
             taken += work(&mut world, &alice(), 100 * step, 0).discount.0;
         }
     }
-    // Weights are rounded part by part.
+    // Allow for rounding, which happens once per paid part.
     assert!(earned > 0 && earned <= highest + STEPS, "{earned}, and the highest step alone brings {highest}");
 }
 
 #[test]
-fn nothing_is_minted_above_the_cap() {
+fn emission_never_exceeds_supply_cap() {
     let mut genesis = common::genesis();
     let minted = query::totals(&World::of(genesis.clone()).state).unwrap().minted;
     genesis.supply_cap = Uftns(minted.0 + seat(TO_MIDNIGHT_MS - 1) + 5);
@@ -285,7 +296,7 @@ fn nothing_is_minted_above_the_cap() {
 
 proptest! {
     #[test]
-    fn hosts_together_never_get_more_than_the_share_nor_any_more_than_half_of_what_it_weighs(
+    fn host_rewards_are_bounded_by_share_and_weight(
         emission in any::<u64>(), in_fund in any::<u64>(), most in any::<u64>(), discounted in any::<u64>(),
         weights in proptest::collection::vec(0..u64::MAX / 20, 1..20)
     ) {
@@ -304,7 +315,7 @@ proptest! {
     }
 
     #[test]
-    fn seats_together_never_get_more_than_the_share(
+    fn seat_rewards_never_exceed_share(
         emission in any::<u64>(), seats in 1..100_usize, ends in proptest::collection::vec(0..=DAY_MS, 1..8)
     ) {
         let record = PeriodRecord { emission: Uftns(emission), ..PeriodRecord::default() };
@@ -313,7 +324,7 @@ proptest! {
         let mut since = 0;
         let mut sum = 0_u128;
         for end in ends {
-            sum += u128::from(record.seat_pay(end - since, seats).0) * seats as u128;
+            sum += u128::from(record.validator_reward(end - since, seats).0) * seats as u128;
             since = end;
         }
         prop_assert!(sum * 10 <= u128::from(emission));
@@ -322,9 +333,9 @@ proptest! {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
-    /// Requester and worker in one person, with as many accounts as it likes: whatever it pays itself for, it is poorer afterwards.
+    /// Self-dealing always loses money, even if the attacker controls any number of requester and worker accounts.
     #[test]
-    fn whoever_pays_itself_for_work_never_gains(
+    fn self_dealing_is_never_profitable(
         parts in proptest::collection::vec((1..5_000_u64, 0..=1_000_000_u32, 0..3_u8), 1..8)
     ) {
         let mut world = workshop();

@@ -1,4 +1,4 @@
-//! A state that was written out and read back is the same, and nothing else is taken for one.
+//! State export and import: a round trip is lossless, and modified exports are rejected.
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{self, World, alice, bob, id_of, key};
@@ -24,7 +24,7 @@ fn back(lines: &[String]) -> Result<MemoryState, ImportError> {
     Ok(state)
 }
 
-/// A chain with some of everything in it.
+/// Returns a ledger with records of many kinds.
 fn busy() -> World {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 3, 90_000);
@@ -35,7 +35,7 @@ fn busy() -> World {
     for (who, op) in [
         (alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt })),
         (alice(), Operation::Schedule(plan)),
-        (bob(), Operation::Bond(Bond { duty: StakeRole::Reviewer, amount: Uftns(9) })),
+        (bob(), Operation::Bond(Bond { role: StakeRole::Reviewer, amount: Uftns(9) })),
         (key(1), Operation::ReportIntensity(ReportIntensity { region: common::region("DE"), mg_per_kwh: 390_000 })),
         (key(3), Operation::RotateKey(RotateKey::Host(key(9).public()))),
     ] {
@@ -45,7 +45,7 @@ fn busy() -> World {
 }
 
 #[test]
-fn a_state_comes_back_byte_for_byte_and_goes_on() {
+fn imported_state_is_identical_and_usable() {
     let world = busy();
     let lines = lines(&world.state);
     let state = back(&lines).unwrap();
@@ -60,13 +60,13 @@ fn a_state_comes_back_byte_for_byte_and_goes_on() {
 }
 
 #[test]
-fn people_can_read_it() {
+fn export_is_human_readable() {
     let lines = lines(&busy().state);
     let raw = lines.iter().filter(|line| line.contains("\"bytes\"")).count();
     let account = lines.iter().find(|line| line.contains("\"kind\":\"account\"")).unwrap();
     assert!(account.contains("\"balance\"") && account.contains("\"policy\""), "{account}");
     let typed = lines.iter().filter(|line| line.contains("\"kind\"")).count();
-    // Indexes and the history of blocks are bytes.
+    // Indexes and the block history are exported as raw bytes.
     assert!(typed > 60 && raw > 0, "{typed} typed, {raw} raw");
     let kinds = [
         "escrow",
@@ -84,13 +84,13 @@ fn people_can_read_it() {
     for kind in kinds.into_iter().filter(|kind| *kind != "dividend") {
         assert!(
             lines.iter().any(|line| line.contains(&format!("\"kind\":\"{kind}\""))),
-            "{kind} is not told as a record"
+            "{kind} is not exported as a record"
         );
     }
 }
 
 #[test]
-fn what_was_changed_on_the_way_is_refused() {
+fn modified_export_is_rejected() {
     let lines = lines(&busy().state);
     let account = lines.iter().position(|line| line.contains("\"kind\":\"account\"")).unwrap();
     let with = |at: usize, line: String| {
@@ -133,9 +133,9 @@ static BUSY: LazyLock<(MemoryState, Vec<String>)> = LazyLock::new(|| {
 });
 
 proptest! {
-    /// A damaged line is refused, or means the same.
+    /// A corrupted line is either rejected or decodes to the same value.
     #[test]
-    fn damaged_exports_are_refused(which in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), letter in "[ -~]") {
+    fn corrupted_export_is_rejected(which in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), letter in "[ -~]") {
         let (state, lines) = &*BUSY;
         let mut lines = lines.clone();
         let line = &mut lines[which.index(BUSY.1.len())];
@@ -144,7 +144,7 @@ proptest! {
             line.replace_range(at..=at, &letter);
         }
         if let Ok(taken) = back(&lines) {
-            // What the state root does not vouch for: block and time of the tip, and the history of blocks.
+            // The state root does not cover the tip's block id and time, or the block history.
             let other = |(key, value): &(&[u8], &[u8])| state.get(key).unwrap().as_deref() != Some(*value);
             let differs: Vec<_> = taken.entries().filter(other).map(|(key, _)| key[0]).collect();
             prop_assert!(matches!(differs.as_slice(), [] | [b'm' | b'M']), "{differs:?} differ");

@@ -1,4 +1,4 @@
-//! What the moving base fee promises, and that blocks move it.
+//! Dynamic base fee: its bounds, and how block weight adjusts it.
 
 use crate::common::{self, World, alice, bob, id_of};
 use mesh30k_ledger::fees::BaseFee;
@@ -16,7 +16,7 @@ fn parameters(floor: u64, ceiling: u64, target: u64) -> Parameters {
 
 proptest! {
     #[test]
-    fn a_block_moves_the_fee_by_an_eighth_at_most_and_never_out_of_bounds(
+    fn base_fee_changes_in_bounded_steps(
         floor in 0..1_000_u64, above in 0..1_000_u64, target in 100..100_000_000_u64, start: u64, weight: u64,
     ) {
         let parameters = parameters(floor, floor + above, target);
@@ -24,7 +24,7 @@ proptest! {
         let after = before.after(weight, &parameters);
         prop_assert!(after.0.abs_diff(before.0) <= before.0 / 8);
         prop_assert!(after >= BaseFee::whole(floor) && after <= BaseFee::whole(floor + above));
-        // Fuller is never cheaper for the next.
+        // A fuller block never results in a lower base fee.
         prop_assert!(after <= before.after(weight.saturating_add(target / 7), &parameters));
         prop_assert_eq!(before.after(target, &parameters), before);
     }
@@ -38,7 +38,7 @@ proptest! {
 }
 
 #[test]
-fn full_blocks_raise_the_fee_and_empty_ones_lower_it_to_its_floor() {
+fn base_fee_follows_block_weight() {
     let mut genesis = common::genesis();
     genesis.parameters = parameters(2, 5, 100);
     let mut world = World::of(genesis);

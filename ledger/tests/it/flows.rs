@@ -1,11 +1,11 @@
-//! Whole stories: a vote, a freeze, a task, a mesh that registers.
+//! End-to-end ledger scenarios: governance votes, freezes, task payment and node registration.
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{self, World, agents, alice, bob, id_of, key, node_registration, operator, register};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::{Zip215, select};
 use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReceipt, TaskReport};
-use mesh30k_ledger::features::freeze::{OrderError, verify_order};
+use mesh30k_ledger::features::freeze::{FreezeCommandError, verify_freeze_command};
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind, ProposalStatus};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
@@ -39,7 +39,7 @@ fn rejection(outcome: &Outcome) -> &Rejection {
 }
 
 #[test]
-fn a_vote_that_passes_carries_itself_out() {
+fn passed_proposal_executes_automatically() {
     let mut world = World::new();
     let opened = world.one(&alice(), propose(Parameter::HoldMarginMs, 40));
     assert!(matches!(
@@ -49,7 +49,7 @@ fn a_vote_that_passes_carries_itself_out() {
     let opened_at = world.now();
     assert!(world.one(&alice(), vote(Choice::Yes)).is_executed());
     assert!(world.one(&bob(), vote(Choice::No)).is_executed());
-    // Moving tokens afterwards changes nothing: bob votes again, with what alice had given him meanwhile.
+    // Later transfers do not change voting weight: Bob votes again after receiving tokens from Alice.
     world.one(&alice(), pay(&bob(), Uftns::ftns(9_000).0));
     let again = world.one(&bob(), vote(Choice::No));
     let Outcome::Executed { effect: Effect::Voted(Voted { weight, .. }), .. } = again else { panic!("{again:?}") };
@@ -65,7 +65,7 @@ fn a_vote_that_passes_carries_itself_out() {
     assert_eq!(query::parameter(&world.state, Parameter::HoldMarginMs).unwrap(), 40);
     let quarter = query::globals(&world.state).unwrap().quarter.ends;
     assert_eq!(query::next_due(&world.state).unwrap(), Some(quarter), "nothing else is due");
-    assert!(matches!(rejection(&world.one(&bob(), vote(Choice::Yes))), Rejection::NotVoting { .. }));
+    assert!(matches!(rejection(&world.one(&bob(), vote(Choice::Yes))), Rejection::VotingEnded { .. }));
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn votes_fail_by_quorum_by_majority_and_by_veto() {
 }
 
 #[test]
-fn from_ten_voters_on_nobody_counts_for_more_than_a_tenth() {
+fn weight_is_capped_from_ten_voters() {
     let mut genesis = common::genesis();
     let small = |n| mesh30k_ledger::genesis::GenesisAccount {
         policy: mesh30k_ledger::key_policy::KeyPolicy::single(key(n).public()),
@@ -108,7 +108,8 @@ fn from_ten_voters_on_nobody_counts_for_more_than_a_tenth() {
         world.run(6_000, vec![]);
         query::proposal(&world.state, ProposalId(1)).unwrap().unwrap().status
     };
-    // Alice owns more than half. With nine voters that is a quorum; with ten she counts for a tenth.
+    // Alice holds more than half of the tokens. With nine voters, her weight reaches the quorum. With ten, it is capped
+    // at 10 %.
     assert_eq!(status(8), ProposalStatus::Queued);
     assert_eq!(status(9), ProposalStatus::Defeated);
 }
@@ -128,27 +129,30 @@ fn proposals_stay_within_hard_bounds() {
 }
 
 #[test]
-fn a_freeze_stops_everything_but_governance_and_ends() {
+fn global_freeze_allows_only_governance_until_lifted() {
     let mut world = World::new();
     let until = world.now().plus_ms(60_000);
     let freeze = |until| Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until });
     let order = world.signed(&operator(), freeze(until));
     let operators = world.genesis.operators.clone();
     let now = world.now();
-    assert_eq!(verify_order(&order, &operators, &world.context, now).unwrap().until, Some(until));
+    assert_eq!(verify_freeze_command(&order, &operators, &world.context, now).unwrap().until, Some(until));
     let mut wrapped = order.clone();
     wrapped.signatures.push(KeyedSignature { key: alice().public(), signature: order.signatures[0].signature });
-    let refused = verify_order(&wrapped, &operators, &world.context, now);
-    assert_eq!(refused, Err(OrderError::BadSignature), "junk makes no other order of it");
+    let refused = verify_freeze_command(&wrapped, &operators, &world.context, now);
+    assert_eq!(refused, Err(FreezeCommandError::BadSignature), "junk makes no other order of it");
     let forged = world.signed(&alice(), freeze(until));
-    let refused = verify_order(&forged, &operators, &world.context, now);
-    assert!(matches!(refused, Err(OrderError::BelowThreshold { valid: 0, threshold: 1 })));
+    let refused = verify_freeze_command(&forged, &operators, &world.context, now);
+    assert!(matches!(refused, Err(FreezeCommandError::BelowThreshold { valid: 0, threshold: 1 })));
     let long = world.signed(&operator(), freeze(now.plus_ms(73 * 3_600_000)));
-    assert!(matches!(verify_order(&long, &operators, &world.context, now), Err(OrderError::TooLong { .. })));
+    assert!(matches!(
+        verify_freeze_command(&long, &operators, &world.context, now),
+        Err(FreezeCommandError::TooLong { .. })
+    ));
 
     assert!(world.run(10, vec![order]).1.outcomes[0].is_executed());
     assert!(matches!(rejection(&world.one(&alice(), pay(&bob(), 1))), Rejection::Frozen { scope: Scope::Global, .. }));
-    // A proposer leaves it out, and keeps it for later.
+    // The proposer skips the transaction and keeps it for a later block.
     let waits = vec![world.signed(&alice(), pay(&bob(), 1))];
     let picked = select(&world.state, TimeMs(world.now().0 + 1), waits, &Zip215).unwrap();
     assert!(matches!(picked.refused.as_slice(), [(_, rejection)] if rejection.is_premature()), "{picked:?}");
@@ -175,7 +179,7 @@ fn release(world: &mut World, escrow: EscrowId, receipt: TaskReceipt) -> Outcome
 }
 
 #[test]
-fn a_task_is_paid_part_by_part_and_the_rest_returns() {
+fn escrow_pays_per_part_and_refunds_rest() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 3, 60_000);
     let good = receipt(&world, report(0));
@@ -184,8 +188,8 @@ fn a_task_is_paid_part_by_part_and_the_rest_returns() {
     let Outcome::Executed { fee, effect: Effect::PartReleased(PartReleased { price, returned, .. }) } = outcome else {
         panic!("{outcome:?}")
     };
-    // 4.5 million fuel = 5 units at 1,000; 7,125 ug at 0.1 FTNS/g = 712.5, rounded up; alice is in the access list (30 %);
-    // a quarter renewable: 15 % / 4 of the base.
+    // Base: 4.5 million fuel is 5 units at 1,000. Carbon: 7,125 ug at 0.1 FTNS/g is 712.5, rounded up. Alice is on the
+    // access list (30 % discount). The energy is 25 % renewable, so the green discount is 15 % / 4 of the base.
     assert_eq!((price.base, price.carbon, price.premium), (Uftns(5_000), Uftns(713), Uftns(0)));
     assert_eq!((price.discount, price.green, price.total), (Uftns(1_500), Uftns(187), Uftns(4_026)));
     assert_eq!(returned, Uftns(15_000 - 4_026));
@@ -203,18 +207,18 @@ fn a_task_is_paid_part_by_part_and_the_rest_returns() {
 }
 
 #[test]
-fn receipts_that_do_not_hold_are_not_paid() {
+fn invalid_receipts_are_not_paid() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 3, 60_000);
     type Change = fn(&mut TaskReport);
     let cases: [(&str, Change); 10] = [
-        ("ReceiptMismatch", |r| r.task = Hash::ZERO),
-        ("ReceiptMismatch", |r| r.module = Hash::ZERO),
+        ("WrongTask", |r| r.task = Hash::ZERO),
+        ("WrongModule", |r| r.module = Hash::ZERO),
         ("UnknownPart", |r| r.part = 3),
         ("TaskFailed", |r| r.exit_code = 1),
         ("UnknownAgent", |r| r.agent = AgentId(99)),
         ("WrongHost", |r| r.host = NodeId(2)),
-        ("ReceiptSignature", |r| r.agent = AgentId(2)),
+        ("BadAgentSignature", |r| r.agent = AgentId(2)),
         ("IntensityTooLow", |r| r.intensity_mg_per_kwh = 94_999),
         ("RenewableNotAttested", |r| r.renewable_ppm = 500_001),
         ("CarbonMismatch", |r| r.carbon_ug -= 1),
@@ -228,7 +232,7 @@ fn receipts_that_do_not_hold_are_not_paid() {
     }
     let mut altered = receipt(&world, report(0));
     altered.report.fuel += 1;
-    assert!(matches!(rejection(&release(&mut world, escrow, altered)), Rejection::ReceiptSignature(_)));
+    assert!(matches!(rejection(&release(&mut world, escrow, altered)), Rejection::BadHostSignature));
     let good = receipt(&world, report(0));
     let stranger = world.one(&bob(), Operation::EscrowRelease(EscrowRelease { escrow, receipt: good }));
     assert!(matches!(rejection(&stranger), Rejection::NotOpener { .. }));
@@ -239,7 +243,7 @@ fn receipts_that_do_not_hold_are_not_paid() {
 }
 
 #[test]
-fn the_clock_of_an_escrow_stands_still_while_everything_is_frozen() {
+fn global_freeze_pauses_escrow_deadline() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 1, 10_000);
     let until = world.now().plus_ms(8_000);
@@ -256,7 +260,7 @@ fn nodes_and_agents_are_placed_in_order() {
     let mut genesis = common::genesis();
     genesis.parameters.0.insert(Parameter::NewHostAgents, 0);
     let mut world = World::of(genesis);
-    // Four nodes of 75 fill sector 0; the fifth opens sector 1.
+    // Four nodes with 75 agents each fill sector 0. The fifth node opens sector 1.
     for n in 1..=4_u16 {
         let batch = agents((n - 1) * 75..n * 75);
         assert!(world.one(&key(n as u8), register(None, batch)).is_executed());
@@ -278,7 +282,7 @@ fn nodes_and_agents_are_placed_in_order() {
     assert_eq!(query::node_of_account(&world.state, &id_of(&newcomer)).unwrap(), Some(NodeId(5)));
 
     assert_eq!(query::sector_voters(&world.state, SectorId(0)).unwrap(), [NodeId(1), NodeId(2), NodeId(3)]);
-    // Its own node, then the one without a seat, then the lowest of those with one.
+    // Voters are chosen in this order: the sector's own node, a node that is not yet a voter, then the lowest id.
     assert_eq!(query::sector_voters(&world.state, SectorId(1)).unwrap(), [NodeId(5), NodeId(4), NodeId(1)]);
     let clusters = query::clusters(&world.state, SectorId(0)).unwrap();
     assert_eq!(clusters.len(), 10);
@@ -291,7 +295,7 @@ fn nodes_and_agents_are_placed_in_order() {
 }
 
 #[test]
-fn sponsors_are_limited_by_the_minute() {
+fn sponsorship_is_rate_limited_per_minute() {
     let mut genesis = common::genesis();
     genesis.parameters.0.insert(Parameter::SponsoredPerMinute, 2);
     let mut world = World::of(genesis);
@@ -309,7 +313,7 @@ fn sponsors_are_limited_by_the_minute() {
 }
 
 #[test]
-fn a_proposer_takes_what_can_be_carried_out() {
+fn proposer_selects_only_executable_transactions() {
     let world = World::new();
     let tx = |nonce| {
         let mut tx = world.tx(&alice(), pay(&bob(), 1));
@@ -326,24 +330,25 @@ fn a_proposer_takes_what_can_be_carried_out() {
     assert!(world.try_run(1, picked.included).unwrap().1.outcomes.iter().all(Outcome::is_executed));
 }
 
-/// No sequence is known that makes one fail, so the books are bent: what was set aside stands elsewhere when it is to go back.
+/// No known transaction sequence makes a scheduled action fail. The test therefore corrupts the totals, so that the
+/// escrowed amount is missing when the refund is due.
 #[test]
-fn what_is_due_and_fails_is_recorded_and_stops_nobody() {
+fn failed_due_event_does_not_halt_chain() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 3, 60_000);
     let swap = |globals: &mut Globals| std::mem::swap(&mut globals.totals.escrows, &mut globals.totals.treasury);
-    bend(&mut world, swap);
+    corrupt(&mut world, swap);
     let (block, execution) = world.try_run(60_000, vec![]).unwrap();
     let due = Due::EscrowDeadline(escrow);
     assert_eq!(execution.due, [DueEvent::Failed { due, rejection: Rejection::AmountOverflow }]);
     world.state.apply(execution.changes);
-    bend(&mut world, swap);
+    corrupt(&mut world, swap);
     assert_eq!(query::escrow(&world.state, &escrow).unwrap().unwrap().status, EscrowStatus::Open);
     let (next, after) = world.run(10, vec![]);
     assert_eq!((next.header.height, after.due), (block.header.height.next(), vec![]));
 }
 
-fn bend(world: &mut World, change: impl FnOnce(&mut Globals)) {
+fn corrupt(world: &mut World, change: impl FnOnce(&mut Globals)) {
     let bytes = world.state.get(b"cg").unwrap().unwrap();
     let mut globals: Globals = decode(&bytes, bytes.len()).unwrap();
     change(&mut globals);

@@ -1,4 +1,4 @@
-//! A starter grant pays a newcomer's fees and nothing else. `World::run` adds up all money after each block.
+//! Starter grants, which pay a new node's fees and nothing else. `World::run` checks conservation after each block.
 
 use crate::common::{World, agents, alice, genesis, id_of, key, node_registration, register};
 use crate::hosts::day;
@@ -16,12 +16,12 @@ const STARTER: u64 = 50;
 const SERVED: u64 = 80;
 const CAP: u64 = 120;
 const TREASURY: u64 = 1_000;
-/// Something that costs nothing but its fee,
+/// An operation that costs only its fee.
 const DECLARE: Operation = Operation::DeclareHardware(DeclareHardware { embodied_g: 9, lifespan_h: 9, slots: 9 });
-/// which is this.
+/// The fee of `DECLARE`.
 const FEE: u64 = 20;
 
-/// Node 5 has just come, sponsored by a validator.
+/// Returns a ledger in which node 5 has just registered, sponsored by a validator.
 fn world(treasury: u64) -> World {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns(treasury);
@@ -29,7 +29,7 @@ fn world(treasury: u64) -> World {
         (Parameter::StarterGrant, STARTER),
         (Parameter::ServiceGrant, SERVED),
         (Parameter::GrantsPerPeriod, CAP),
-        (Parameter::GoneMs, PERIOD_MS),
+        (Parameter::DeregisterAfterMs, PERIOD_MS),
     ]);
     let mut world = World::of(genesis);
     world.must(&key(1), register(None, agents(10..12)));
@@ -37,7 +37,7 @@ fn world(treasury: u64) -> World {
     world
 }
 
-/// Gives the grant that node `n` gets.
+/// Registers node `n` and returns its grant.
 fn join(world: &mut World, n: u8) -> u64 {
     assert!(sponsored(world, n, 2).is_executed());
     grant(world, n)
@@ -56,7 +56,7 @@ fn pay(to: u8, amount: u64) -> Operation {
 }
 
 #[test]
-fn it_pays_fees_until_it_is_used_up_and_nobody_earns_by_that() {
+fn grant_pays_fees_which_are_burned() {
     let mut world = world(TREASURY);
     assert_eq!((grant(&world, 5), treasury(&world)), (STARTER, TREASURY - STARTER));
     let before = query::totals(&world.state).unwrap();
@@ -69,13 +69,13 @@ fn it_pays_fees_until_it_is_used_up_and_nobody_earns_by_that() {
     let after = query::totals(&world.state).unwrap();
     assert_eq!((after.balances, after.burned.0), (before.balances, before.burned.0 + 2 * FEE));
     let short = Rejection::FeeUnaffordable { fee: Uftns(FEE), balance: Uftns(STARTER - 2 * FEE) };
-    assert_eq!(assess(&world.state, world.now(), &[world.signed(&key(5), DECLARE)]).unwrap(), [Err(short.clone())]);
+    assert_eq!(assess(&world.state, world.now(), &[world.signed(&key(5), DECLARE)]).unwrap(), [Err(short)]);
     assert_eq!(world.one(&key(5), DECLARE).rejection(), Some(&short));
     assert_eq!(grant(&world, 5), 0);
 }
 
 #[test]
-fn it_pays_what_the_balance_lacks() {
+fn grant_covers_balance_shortfall() {
     let mut world = world(TREASURY);
     world.must(&alice(), pay(5, 2 * FEE - 7));
     for left in [(FEE - 7, STARTER), (0, STARTER - 7)] {
@@ -85,7 +85,7 @@ fn it_pays_what_the_balance_lacks() {
 }
 
 #[test]
-fn it_is_not_sent_bonded_voted_with_or_spent_on_others() {
+fn grant_cannot_be_spent_except_on_fees() {
     let mut world = world(TREASURY);
     let for_another = sponsored(&mut world, 6, 5);
     assert!(matches!(for_another.rejection(), Some(Rejection::FeeUnaffordable { balance: Uftns(0), .. })));
@@ -95,8 +95,8 @@ fn it_is_not_sent_bonded_voted_with_or_spent_on_others() {
     let overdrawn = Rejection::Overdrawn { needed: Uftns(1), balance: Uftns::ZERO };
     let vote = Operation::Vote(Vote { proposal: ProposalId(1), choice: Choice::Yes });
     for (op, why) in [
-        (pay(1, 1), overdrawn.clone()),
-        (Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns(1) }), overdrawn),
+        (pay(1, 1), overdrawn),
+        (Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(1) }), overdrawn),
         (vote, Rejection::NoVotingPower(id_of(&key(5)))),
     ] {
         assert_eq!(world.one(&key(5), op).rejection(), Some(&why));
@@ -104,7 +104,7 @@ fn it_is_not_sent_bonded_voted_with_or_spent_on_others() {
 }
 
 #[test]
-fn the_cap_of_a_day_and_the_treasury_bound_grants_and_keep_nobody_out() {
+fn grant_limits_do_not_block_registration() {
     let mut world = world(CAP + STARTER + 3);
     assert_eq!([6, 7, 8].map(|n| join(&mut world, n)), [STARTER, CAP - 2 * STARTER, 0]);
     world.run(PERIOD_MS, vec![]);
@@ -112,9 +112,9 @@ fn the_cap_of_a_day_and_the_treasury_bound_grants_and_keep_nobody_out() {
 }
 
 #[test]
-fn a_day_of_service_fills_it_and_who_leaves_gives_it_back() {
+fn service_refills_grant_and_removal_returns_it() {
     let mut world = world(TREASURY);
-    // The day it came on does not count, and what is not used does not pile up.
+    // The day of registration does not count, and unused grants do not accumulate.
     for level in [STARTER, SERVED, SERVED] {
         day(&mut world, &[]);
         assert_eq!((grant(&world, 5), treasury(&world)), (level, TREASURY - level));
@@ -127,10 +127,10 @@ fn a_day_of_service_fills_it_and_who_leaves_gives_it_back() {
 }
 
 #[test]
-fn who_came_to_an_empty_treasury_is_served_later_and_who_paid_its_way_never() {
+fn only_sponsored_nodes_get_late_grants() {
     let mut world = world(0);
     world.must(&alice(), pay(6, 2_000_000));
-    // The price of this registration fills the treasury.
+    // The registration price funds the treasury.
     world.must(&key(6), register(Some(node_registration(6)), agents(20..22)));
     assert_eq!((grant(&world, 5), grant(&world, 6)), (0, 0));
     day(&mut world, &[]);

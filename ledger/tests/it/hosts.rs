@@ -1,8 +1,9 @@
-//! Hosts that come and go: few agents at first, places and votes for those who are there, and none for those who are gone for good.
+//! Host churn. New hosts have an agent limit. Offline hosts lose their cluster capacity and are replaced as sector
+//! voters. After a long absence, the ledger deregisters a host.
 
 use crate::common::{World, agents, alice, genesis, id_of, key, node_registration, register};
-use mesh30k_ledger::features::topology::{AnchorHeads, NodeRecord, PROVEN_DAYS, SectorRecord};
-use mesh30k_ledger::operation::{Anchor, Anchored, ChangeAddresses, Effect, Operation, Transfer};
+use mesh30k_ledger::features::topology::{NodeRecord, PROVEN_DAYS, SectorDigests, SectorRecord};
+use mesh30k_ledger::operation::{AttestSector, ChangeAddresses, Effect, Operation, SectorAttested, Transfer};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -11,7 +12,8 @@ use mesh30k_ledger::types::{Capabilities, Hash, NodeId, PERIOD_MS, SectorId, Uft
 
 const SECTOR: SectorId = SectorId(0);
 
-/// Nodes 1 to 4 of the genesis host 5 agents each in sector 0, whose clusters take 10; node 5 has come to it.
+/// Returns a ledger in which nodes 1 to 4 (from genesis) and the new node 5 each host 5 agents in sector 0. The cluster
+/// size is 10.
 fn world() -> World {
     let mut genesis = genesis();
     genesis.parameters.0.insert(Parameter::ClusterSize, 10);
@@ -23,7 +25,7 @@ fn world() -> World {
     world
 }
 
-/// Node `n` registers with 5 agents.
+/// Registers node `n` with 5 agents.
 fn join(world: &mut World, n: u8) {
     let amount = Uftns::ftns(10);
     world.must(&alice(), Operation::Transfer(Transfer { to: id_of(&key(n)), amount, memo: String::new() }));
@@ -39,14 +41,15 @@ fn node(world: &World, n: u64) -> Option<NodeRecord> {
     query::node(&world.state, NodeId(n)).unwrap()
 }
 
-/// A day passes, then each voter says who was away; gives how many nodes left the ledger.
+/// Advances one day, then has each voter report the nodes in `away` as absent. Returns the number of nodes removed from
+/// the ledger.
 pub fn day(world: &mut World, away: &[u64]) -> u64 {
     world.run(PERIOD_MS, vec![]);
     say(world, away)
 }
 
 fn say(world: &mut World, away: &[u64]) -> u64 {
-    let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
+    let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
     let period = world.now().0 / PERIOD_MS - 1;
     let mut gone = 0;
     for voter in sector(world).voters {
@@ -54,8 +57,9 @@ fn say(world: &mut World, away: &[u64]) -> u64 {
             continue;
         }
         let away = away.iter().map(|node| NodeId(*node)).collect();
-        let outcome = world.one(&key(voter.0 as u8), Operation::Anchor(Anchor { sector: SECTOR, period, heads, away }));
-        let Outcome::Executed { effect: Effect::Anchored(Anchored { left, .. }), .. } = outcome else {
+        let outcome = world
+            .one(&key(voter.0 as u8), Operation::AttestSector(AttestSector { sector: SECTOR, period, heads, away }));
+        let Outcome::Executed { effect: Effect::SectorAttested(SectorAttested { left, .. }), .. } = outcome else {
             panic!("{outcome:?}")
         };
         gone += left;
@@ -64,13 +68,13 @@ fn say(world: &mut World, away: &[u64]) -> u64 {
 }
 
 #[test]
-fn a_newcomer_has_few_agents_until_others_saw_it_serve() {
+fn unproven_host_has_agent_limit() {
     let mut world = world();
     let limit = Parameter::NewHostAgents.default_value();
     let more = |from: u16| register(None, agents(from..from + 5));
     let refused = world.one(&key(5), more(100));
     assert_eq!(refused.rejection(), Some(&Rejection::UnprovenHost { found: 10, limit, days: PROVEN_DAYS }));
-    // The day it came on does not count.
+    // The day of registration does not count.
     assert_eq!(day(&mut world, &[]), 0);
     for served in 1..=PROVEN_DAYS {
         assert!(!node(&world, 5).unwrap().service.is_proven());
@@ -81,7 +85,7 @@ fn a_newcomer_has_few_agents_until_others_saw_it_serve() {
 }
 
 #[test]
-fn who_is_away_takes_no_place_and_has_it_again_when_it_is_back() {
+fn absent_host_frees_slots_until_it_returns() {
     let mut world = world();
     let clusters = |world: &World| {
         let all = query::clusters(&world.state, SECTOR).unwrap();
@@ -93,10 +97,10 @@ fn who_is_away_takes_no_place_and_has_it_again_when_it_is_back() {
     assert!(node(&world, 2).unwrap().service.is_away());
     assert_eq!((clusters(&world)[0], sector(&world).away), ((10, 5), 5));
     join(&mut world, 6);
-    assert_eq!(clusters(&world), [(15, 5), (10, 0), (5, 0)], "the newcomer has the places that are free");
+    assert_eq!(clusters(&world), [(15, 5), (10, 0), (5, 0)], "the new node gets the free slots");
     day(&mut world, &[]);
     assert_eq!((clusters(&world)[0], sector(&world).away), ((15, 0), 0));
-    // What it signs shows that it is there, too.
+    // A transaction signed by the node also marks it as online.
     day(&mut world, &[3]);
     assert!(node(&world, 3).unwrap().service.is_away());
     let addresses = vec!["/ip4/192.0.2.3/tcp/7430".to_owned()];
@@ -106,38 +110,42 @@ fn who_is_away_takes_no_place_and_has_it_again_when_it_is_back() {
 }
 
 #[test]
-fn one_voter_alone_sends_nobody_away() {
+fn single_voter_cannot_mark_node_absent() {
     let mut world = world();
     world.run(2 * PERIOD_MS, vec![]);
-    let heads = AnchorHeads { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
+    let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
     let period = world.now().0 / PERIOD_MS - 1;
     let voters = sector(&world).voters;
     let mut liars = voters.iter().map(|voter| key(voter.0 as u8));
-    let lie = || Operation::Anchor(Anchor { sector: SECTOR, period, heads, away: (1..=5).map(NodeId).collect() });
+    let lie =
+        || Operation::AttestSector(AttestSector { sector: SECTOR, period, heads, away: (1..=5).map(NodeId).collect() });
     world.must(&liars.next().unwrap(), lie());
     assert_eq!(sector(&world).away, 0);
-    let truth = Operation::Anchor(Anchor { sector: SECTOR, period, heads, away: [NodeId(5)].into() });
+    let truth = Operation::AttestSector(AttestSector { sector: SECTOR, period, heads, away: [NodeId(5)].into() });
     world.must(&liars.next().unwrap(), truth);
     assert_eq!(sector(&world).away, 5, "two of three agree on node 5 only");
 }
 
 #[test]
-fn a_voter_that_is_away_is_replaced_by_one_that_has_served() {
+fn absent_voter_is_replaced_by_proven_host() {
     let mut world = world();
     join(&mut world, 6);
     assert_eq!(sector(&world).voters, [NodeId(1), NodeId(2), NodeId(3)]);
     day(&mut world, &[]);
     day(&mut world, &[2]);
-    // Nodes 5 and 6 have no seats either, but nobody has seen them serve for long.
+    // Nodes 5 and 6 are not chosen as replacement voters, because they have not been online long enough.
     assert_eq!((sector(&world).voters, sector(&world).replaced), (vec![NodeId(1), NodeId(3), NodeId(4)], 1));
     assert_eq!((node(&world, 2).unwrap().voter_seats, node(&world, 4).unwrap().voter_seats), (0, 1));
     day(&mut world, &[2, 3]);
     let voters = sector(&world).voters;
-    assert!(voters.contains(&NodeId(5)) && !voters.contains(&NodeId(3)), "whoever is there: {voters:?}");
+    assert!(
+        voters.contains(&NodeId(5)) && !voters.contains(&NodeId(3)),
+        "an available node replaces the voter: {voters:?}"
+    );
 }
 
 #[test]
-fn a_voter_without_agents_is_replaced_and_gets_no_seat_until_it_reports_back() {
+fn absent_agentless_voter_must_report_back() {
     let mut world = World::of(genesis());
     world.must(&key(1), register(None, agents(10..15)));
     let addresses = vec!["/ip4/192.0.2.2/tcp/7430".to_owned()];
@@ -153,7 +161,7 @@ fn a_voter_without_agents_is_replaced_and_gets_no_seat_until_it_reports_back() {
     assert!(!world.one(&key(2), report).is_executed(), "once is enough");
     day(&mut world, &[3]);
     assert_eq!(sector(&world).voters, [1, 4, 2].map(NodeId));
-    // Bringing agents is coming back, too.
+    // Registering agents also marks the node as online.
     world.must(&key(3), register(None, agents(30..35)));
     assert_eq!((node(&world, 3).unwrap().service.away_since, sector(&world).away), (None, 0));
 }
@@ -168,7 +176,7 @@ fn idle_nodes_do_not_vote_in_new_sectors() {
         );
         world.must(&key(n), register(Some(node_registration(n)), vec![]));
     }
-    // The sector is full, so that the next host opens another one: it and its friends are no voters there.
+    // The sector is full, so the next host opens a new one. Neither that host nor the idle nodes become its voters.
     world.must(&key(1), register(None, agents(1_000..1_275)));
     join(&mut world, 20);
     let last = query::sectors(&world.state).unwrap().pop().unwrap();
@@ -177,7 +185,7 @@ fn idle_nodes_do_not_vote_in_new_sectors() {
 }
 
 #[test]
-fn who_is_away_for_thirty_days_leaves_with_everything() {
+fn host_is_removed_after_thirty_days_absent() {
     let mut world = world();
     day(&mut world, &[]);
     let before = node(&world, 5).unwrap();
@@ -194,9 +202,9 @@ fn who_is_away_for_thirty_days_leaves_with_everything() {
     let record = sector(&world);
     assert_eq!((record.agents, record.away, record.nodes.len()), (20, 0, 4));
     assert!(query::agents_of_sector(&world.state, SECTOR).unwrap().iter().all(|agent| agent.node != NodeId(5)));
-    // It may come again, as a new node with its old key.
+    // The host may register again as a new node with its old key.
     world.must(&key(5), register(Some(node_registration(5)), agents(50..55)));
-    // Validators stay until they are voted out, however long they are away.
+    // A validator is never removed for absence. It stays until it is voted out.
     for _ in 0..32 {
         assert_eq!(day(&mut world, &[4]), 0);
     }
@@ -204,7 +212,7 @@ fn who_is_away_for_thirty_days_leaves_with_everything() {
 }
 
 #[test]
-fn only_who_was_dialled_by_a_validator_votes() {
+fn voters_must_be_confirmed_reachable() {
     let mut world = world();
     let at = |addresses: &[&str]| {
         Operation::ChangeAddresses(ChangeAddresses { addresses: addresses.iter().map(|&at| at.into()).collect() })
@@ -214,14 +222,14 @@ fn only_who_was_dialled_by_a_validator_votes() {
     world.must(&key(4), at(&[]));
     day(&mut world, &[]);
     day(&mut world, &[2]);
-    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(2), NodeId(3)], "nobody is there to take its place");
+    assert_eq!(sector(&world).voters, [NodeId(1), NodeId(2), NodeId(3)], "no node is available to replace it");
     assert!(world.sponsored(&key(5), at(&["/ip4/192.0.2.5/tcp/7430"]), 1).is_executed());
     day(&mut world, &[2]);
     assert_eq!(sector(&world).voters, [NodeId(1), NodeId(3), NodeId(5)]);
 }
 
 #[test]
-fn a_host_that_moves_every_day_serves_all_the_same() {
+fn daily_address_change_does_not_reset_service() {
     let mut world = world();
     for n in 0..=PROVEN_DAYS {
         let addresses = vec![format!("/ip4/192.0.2.{n}/tcp/7430")];

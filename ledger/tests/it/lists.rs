@@ -1,4 +1,4 @@
-//! Lists of what is claimed, bid on and contributed: complete, by name, and honest about what they leave out.
+//! List queries for claims, auctions and contributions: results are complete, sorted by id, and flagged when truncated.
 
 use std::collections::BTreeSet;
 
@@ -18,21 +18,21 @@ fn claim(world: &mut World, who: &mesh30k_ledger::keys::SecretKey, evidence: Has
 }
 
 #[test]
-fn contributions_are_listed_by_account_and_a_limit_is_told() {
+fn contribution_list_filters_and_reports_truncation() {
     let mut world = World::new();
     let names: Vec<Hash> = (0..5_u8).map(|n| Hash::of(&[n])).collect();
     for (at, name) in names.iter().enumerate() {
         claim(&mut world, &if at % 2 == 0 { alice() } else { bob() }, *name);
     }
     let all = query::contributions(&world.state, None, 5).unwrap();
-    assert!(!all.is_cut && all.rows.is_sorted_by_key(|(name, _)| *name));
+    assert!(!all.is_truncated && all.rows.is_sorted_by_key(|(name, _)| *name));
     assert_eq!(all.rows.iter().map(|(name, _)| *name).collect::<BTreeSet<_>>(), names.iter().copied().collect());
     let own = query::contributions(&world.state, Some(&id_of(&alice())), 9).unwrap();
-    assert_eq!((own.rows.len(), own.is_cut), (3, false));
+    assert_eq!((own.rows.len(), own.is_truncated), (3, false));
     assert!(own.rows.iter().all(|(_, record)| record.account == id_of(&alice())));
     let cut = query::contributions(&world.state, None, 4).unwrap();
-    assert_eq!((&cut.rows[..], cut.is_cut), (&all.rows[..4], true));
-    // A record of another kind whose key begins alike is none of them.
+    assert_eq!((&cut.rows[..], cut.is_truncated), (&all.rows[..4], true));
+    // Records of another kind with a similar key prefix must not be listed.
     assert!(world.one(&key(2), Operation::AttestContribution(AttestContribution { evidence: names[0] })).is_executed());
     assert!(world.one(&key(3), Operation::AttestContribution(AttestContribution { evidence: names[0] })).is_executed());
     assert_eq!(query::contributions(&world.state, None, 9).unwrap().rows.len(), 5);
@@ -44,12 +44,12 @@ fn contributions_are_listed_by_account_and_a_limit_is_told() {
 }
 
 #[test]
-fn a_list_that_is_longer_than_a_stretch_is_whole() {
+fn list_spanning_several_scans_is_complete() {
     let mut world = World::new();
     let op = ClaimSaving { evidence: Hash::ZERO, baseline_ug: 2, actual_ug: 1 };
     assert!(world.one(&alice(), Operation::ClaimSaving(op)).is_executed());
     let (_, record) = query::savings(&world.state, 1).unwrap().rows.remove(0);
-    // As the ledger would have written them, one a transaction.
+    // Write the records directly to the state, instead of submitting one transaction for each.
     let mut many = mesh30k_ledger::state::ChangeSet::new();
     for n in 0..2_500_u32 {
         let name = Hash::of(&n.to_le_bytes());
@@ -57,12 +57,12 @@ fn a_list_that_is_longer_than_a_stretch_is_whole() {
     }
     world.state.apply(many);
     let found = query::savings(&world.state, 9_999).unwrap();
-    assert_eq!((found.rows.len(), found.is_cut), (2_501, false));
+    assert_eq!((found.rows.len(), found.is_truncated), (2_501, false));
     assert!(found.rows.is_sorted_by_key(|(name, _)| *name));
 }
 
 #[test]
-fn auctions_come_in_pages_and_content_by_its_owners() {
+fn auctions_paginate_and_content_lists_by_owner() {
     let mut world = World::new();
     let now = world.now();
     let terms = OpenAuction {

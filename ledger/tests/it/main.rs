@@ -1,4 +1,5 @@
-//! The ledger from outside: one binary, so that it is linked once. `cargo test -p mesh30k-ledger --test it market::` runs one file.
+//! Ledger integration tests, built as one binary so that they link once. Run one module with `cargo test -p
+//! mesh30k-ledger --test it market::`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -10,12 +11,10 @@
 
 mod common;
 
-mod anchors;
-mod assessment;
+mod admission;
 mod auctions;
 mod bad_input;
 mod bonds;
-mod breach;
 mod bytes;
 mod calibration;
 mod carbon;
@@ -32,7 +31,7 @@ mod fees;
 mod flows;
 mod grants;
 mod hosts;
-mod light;
+mod light_client;
 mod lists;
 mod market;
 mod offences;
@@ -48,11 +47,13 @@ mod rotation;
 mod royalties;
 mod schedules;
 mod seats;
+mod sector_attestations;
 mod sequence;
 mod signatures;
 mod stale;
 mod tables;
 mod trees;
+mod unbalanced_totals;
 mod unit_price;
 mod upgrades;
 mod weights;

@@ -1,4 +1,4 @@
-//! The market: what is listed, ordered, paid and rated.
+//! The market: listings, orders, payments and ratings.
 
 use crate::common::tasks::{mesh, receipt, report};
 use crate::common::{self, World, alice, bob, id_of, key, operator};
@@ -19,7 +19,7 @@ const WINDOW_MS: u64 = 10_000;
 const RULING_MS: u64 = 20_000;
 const LATER_MS: u64 = 600_000;
 
-/// Node 1 has agents and a bond; Bob owns a paper that was made from data of node 3's account.
+/// Returns a ledger in which node 1 has agents and a bond, and Bob owns a paper derived from node 3's data.
 fn market() -> World {
     let mut genesis = common::genesis();
     for (parameter, value) in [(Parameter::ChallengeMs, WINDOW_MS), (Parameter::RulingMs, RULING_MS)] {
@@ -27,7 +27,7 @@ fn market() -> World {
     }
     let mut world = mesh(World::of(genesis));
     for who in [key(1), bob()] {
-        world.must(&who, Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns(10_000_000) }));
+        world.must(&who, Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(10_000_000) }));
     }
     let content = |name: &[u8], who: &SecretKey, parents| {
         let owners = vec![ContentShare { owner: id_of(who), ppm: 1_000_000 }];
@@ -90,7 +90,7 @@ fn open_orders(world: &World, listing: &Hash) -> u32 {
 }
 
 #[test]
-fn accepted_content_pays_the_market_the_owner_and_what_it_was_made_from() {
+fn accepted_order_pays_commission_owner_and_parents() {
     let mut world = market();
     let listing = list(&mut world, &bob(), ListingKind::Model, b"paper", 10_001);
     let before = [bob(), key(3), alice()].map(|who| world.balance(&id_of(&who)));
@@ -104,7 +104,7 @@ fn accepted_content_pays_the_market_the_owner_and_what_it_was_made_from() {
     };
     assert_eq!(*fee, Uftns(101), "a hundredth, rounded up");
     let after = [bob(), key(3), alice()].map(|who| world.balance(&id_of(&who)));
-    // Of 9,900: a fifth to the data.
+    // Of the 9,900 left after the commission, 20 % goes to the owner of the data.
     assert_eq!((after[0] - before[0], after[1] - before[1]), (7_920, 1_980));
     assert_eq!(before[2] - after[2], 10_001 + ordered.fee().0 + accepted.fee().0);
     let totals = query::totals(&world.state).unwrap();
@@ -112,13 +112,13 @@ fn accepted_content_pays_the_market_the_owner_and_what_it_was_made_from() {
     assert_eq!(open_orders(&world, &listing), 0);
     let paper = query::content(&world.state, &Hash::of(b"paper")).unwrap().unwrap();
     assert_eq!((paper.uses, paper.downloads, paper.impact.downloads), (0, 1, IMPACT_OF_USE), "a copy, no use");
-    // Whoever paid for it may rate the content itself as well.
+    // A buyer may also rate the content itself.
     let stars = Operation::RateContent(RateContent { content: Hash::of(b"paper"), stars: 4 });
     assert!(world.one(&alice(), stars).is_executed());
 }
 
 #[test]
-fn a_delivery_that_nobody_disputes_is_paid_and_one_refused_by_a_panel_is_not() {
+fn claimed_delivery_is_paid_unless_panel_refuses() {
     let mut world = market();
     let listing = list(&mut world, &bob(), ListingKind::Data, b"paper", 1_000);
     let (silent, disputed) = (order(&mut world, &alice(), listing, None), order(&mut world, &alice(), listing, None));
@@ -139,7 +139,7 @@ fn a_delivery_that_nobody_disputes_is_paid_and_one_refused_by_a_panel_is_not() {
         due.iter().any(|event| matches!(event, DueEvent::ClaimPaid { escrow, .. } if *escrow == silent)),
         "{due:?}"
     );
-    // 990 after the market's share, a fifth of it to the data.
+    // Of the 990 left after the commission, 20 % goes to the owner of the data.
     assert_eq!(world.balance(&id_of(&bob())), before + 792);
     assert_eq!(score(&world, &bob()), 500 - 100 + 2);
     world.run(LATER_MS, vec![]);
@@ -148,7 +148,7 @@ fn a_delivery_that_nobody_disputes_is_paid_and_one_refused_by_a_panel_is_not() {
 }
 
 #[test]
-fn ordered_work_costs_what_was_listed_and_is_paid_to_its_seller_alone() {
+fn ordered_work_pays_listed_price_to_seller_only() {
     let mut world = market();
     let listing = list(&mut world, &key(1), ListingKind::Agent(AgentId(1)), b"card", 8_000);
     let id = order(&mut world, &alice(), listing, Some(work(2, 5_000)));
@@ -157,14 +157,14 @@ fn ordered_work_costs_what_was_listed_and_is_paid_to_its_seller_alone() {
     let other = TaskReport { agent: AgentId(2), ..report(0) };
     let signed = other.sign(&world.context, &key(1), &common::agent_key(1));
     let wrong = world.one(&alice(), Operation::EscrowRelease(EscrowRelease { escrow: id, receipt: signed }));
-    assert!(matches!(wrong.rejection(), Some(Rejection::ListingMismatch { .. })), "{wrong:?}");
+    assert!(matches!(wrong.rejection(), Some(Rejection::ListingMismatch(_))), "{wrong:?}");
     let op = release(&world, report(0));
     let before = world.balance(&id_of(&key(1)));
     let (_, paid) = world.must(&alice(), op);
     let Outcome::Executed { effect: Effect::PartReleased(PartReleased { price, .. }), fee } = &paid else {
         panic!("{paid:?}")
     };
-    // By units it would be 5,000.
+    // The listed price applies. At the unit price, this part would cost 5,000.
     assert_eq!((price.base, price.fee), (Uftns(8_000), Uftns(80)));
     assert_eq!(world.balance(&id_of(&key(1))), before + 7_920 + fee.0 / 2);
     assert_eq!(open_orders(&world, &listing), 1, "a part is left");
@@ -172,7 +172,7 @@ fn ordered_work_costs_what_was_listed_and_is_paid_to_its_seller_alone() {
     world.must(&alice(), op);
     assert_eq!(open_orders(&world, &listing), 0);
 
-    // Node 2 lists computing; node 1 works for it in vain.
+    // The order is for a listing of node 2, so node 1 is not paid for doing the work.
     let listing = list(&mut world, &key(2), ListingKind::Compute, b"card", 8_000);
     let id = order(&mut world, &alice(), listing, Some(work(1, 5_000)));
     let stolen = Operation::EscrowRelease(EscrowRelease { escrow: id, receipt: receipt(&world, report(0)) });
@@ -183,11 +183,11 @@ fn ordered_work_costs_what_was_listed_and_is_paid_to_its_seller_alone() {
 }
 
 #[test]
-fn only_whoever_paid_rates_once_an_order_and_each_star_counts() {
+fn only_buyer_rates_once_per_order() {
     let mut world = market();
     let listing = list(&mut world, &bob(), ListingKind::Model, b"paper", 100);
     let unpaid = order(&mut world, &alice(), listing, None);
-    assert!(matches!(rate(&mut world, &alice(), unpaid, 5).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(rate(&mut world, &alice(), unpaid, 5).rejection(), Some(Rejection::Unknown(_))));
     let mut expected = 500;
     for (stars, by) in [(5, 4), (1, -4), (3, 0)] {
         let id = order(&mut world, &alice(), listing, None);
@@ -205,7 +205,7 @@ fn only_whoever_paid_rates_once_an_order_and_each_star_counts() {
 }
 
 #[test]
-fn a_listing_ends_by_itself_is_renewed_and_withdrawn() {
+fn listing_can_expire_be_renewed_and_withdrawn() {
     let mut world = market();
     let ends = |world: &mut World| {
         world.run(LATER_MS, vec![]).1.due.iter().any(|event| matches!(event, DueEvent::ListingEnded { .. }))
@@ -228,7 +228,7 @@ fn a_listing_ends_by_itself_is_renewed_and_withdrawn() {
 }
 
 #[test]
-fn listings_of_one_account_and_orders_of_one_listing_are_bounded() {
+fn listing_and_order_counts_are_limited() {
     let mut world = market();
     let mut listings = Vec::new();
     for _ in 0..MAX_LISTINGS {
@@ -247,7 +247,7 @@ fn listings_of_one_account_and_orders_of_one_listing_are_bounded() {
 }
 
 #[test]
-fn what_reviewers_find_unsafe_takes_no_orders_until_it_is_something_else() {
+fn unsafe_listing_is_blocked_until_content_changes() {
     let mut world = market();
     let listing = list(&mut world, &key(1), ListingKind::Compute, b"work", 10);
     let review =
@@ -258,7 +258,7 @@ fn what_reviewers_find_unsafe_takes_no_orders_until_it_is_something_else() {
     assert!(review(&mut world, 3, Safety::Unsafe).is_executed());
     let more = placed(&world, listing, Some(work(1, 5)));
     assert_eq!(world.one(&alice(), more.clone()).rejection(), Some(&Rejection::UnsafeListing(listing)));
-    // The same work at another price is as unsafe as before; other work is not known yet.
+    // A listing stays unsafe if only its price changes. With different content, it counts as unreviewed.
     let cheaper = terms(&world, b"work", 5);
     world.must(&key(1), Operation::ChangeListing(ChangeListing { listing, terms: cheaper }));
     assert_eq!(world.one(&alice(), more.clone()).rejection(), Some(&Rejection::UnsafeListing(listing)));
@@ -269,10 +269,10 @@ fn what_reviewers_find_unsafe_takes_no_orders_until_it_is_something_else() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
-    /// Conservation is checked by every block of the world; here: who ordered pays the price and the fees, and gets all of it back
-    /// when nothing is delivered.
+    /// The buyer pays the price and the fees, and is refunded if nothing is delivered. `World` also checks
+    /// conservation after every block.
     #[test]
-    fn an_order_costs_its_price_or_nothing(price in 1..1_000_000_000_u64, deliver: bool, wait in 1..100_000_u64) {
+    fn order_costs_its_price_or_nothing(price in 1..1_000_000_000_u64, deliver: bool, wait in 1..100_000_u64) {
         let mut world = market();
         let listing = list(&mut world, &bob(), ListingKind::Data, b"paper", price);
         let before = world.balance(&id_of(&alice()));

@@ -1,4 +1,4 @@
-//! What becomes of a validator that was proven an offence: with a bond or without, now or in an epoch that has ended.
+//! Penalties for validator equivocation, with or without a bond, in the current epoch or an earlier one.
 
 use crate::common::{
     World, alice, bob, header, id_of, key, prove, region, signed_header, two_headers, two_votes, vote,
@@ -8,7 +8,7 @@ use mesh30k_ledger::execute::execute;
 use mesh30k_ledger::features::emission::Contribution;
 use mesh30k_ledger::features::reputation::REPUTATION_START;
 use mesh30k_ledger::features::staking::StakeRole;
-use mesh30k_ledger::finality::{Equivocation, Header, SigningPlace, Validator, ValidatorSet};
+use mesh30k_ledger::finality::{Equivocation, Header, SigningSlot, Validator, ValidatorSet};
 use mesh30k_ledger::operation::{
     AttestContribution, Bond, ClaimContribution, Effect, Operation, ReportIntensity, Slashed, Transfer,
 };
@@ -26,14 +26,14 @@ fn proof(world: &World, validator: u8, height: u64) -> Operation {
     prove(two_votes(world.context, validator, height))
 }
 
-/// Node 1 proposes every block of these tests.
+/// Executes a transfer. Node 1 proposes every block in these tests, so it earns the proposer's fee.
 fn pay(world: &mut World) {
     let op = Transfer { to: id_of(&alice()), amount: Uftns(1), memo: String::new() };
     assert!(world.one(&bob(), Operation::Transfer(op)).is_executed());
 }
 
 #[test]
-fn an_offender_without_a_bond_is_locked_out_and_earns_nothing_until_it_is_over() {
+fn unbonded_offender_is_jailed_and_earns_nothing() {
     let mut world = World::new();
     let offender = id_of(&key(1));
     assert!(query::bond(&world.state, &offender).unwrap().is_none());
@@ -54,7 +54,7 @@ fn an_offender_without_a_bond_is_locked_out_and_earns_nothing_until_it_is_over()
     let reputation = query::reputation(&world.state, &offender).unwrap().unwrap();
     assert_eq!(reputation.score, REPUTATION_START - 300);
 
-    // It goes on proposing, for the treasury.
+    // The offender still proposes blocks, but its fee share goes to the treasury.
     let (own, treasury) = (world.balance(&offender), query::totals(&world.state).unwrap().treasury);
     pay(&mut world);
     assert_eq!(world.balance(&offender), own, "no proposer's fee");
@@ -67,7 +67,7 @@ fn an_offender_without_a_bond_is_locked_out_and_earns_nothing_until_it_is_over()
     let attest = Operation::AttestContribution(AttestContribution { evidence: Hash::of(b"before") });
     assert!(jailed(&world.one(&key(2), attest)), "none for what was claimed before either");
 
-    // A second offence adds to the first.
+    // A second offence extends the jail term.
     world.must(&bob(), proof(&world, 1, 10));
     assert_eq!(query::jail(&world.state, &offender).unwrap().unwrap().until, until.plus_ms(JAIL_MS));
 
@@ -79,9 +79,10 @@ fn an_offender_without_a_bond_is_locked_out_and_earns_nothing_until_it_is_over()
     assert!(world.one(&key(1), Operation::ClaimContribution(claim(b"after"))).is_executed());
 }
 
-/// As a validator, and as a proposer: whatever else it signed at the same place is part of the same offence.
+/// A third conflicting signature in an already punished signing slot is not a new offence. A slot is a height, plus a
+/// Raft term for headers.
 #[test]
-fn two_headers_are_punished_as_two_votes_are_and_once_for_each_place() {
+fn double_proposal_is_punished_once_per_position() {
     let slashed = |outcome: &Outcome| match outcome {
         Outcome::Executed { effect: Effect::Slashed(Slashed { account, amount, reward, .. }), .. } => {
             (*account, *amount, *reward)
@@ -90,7 +91,7 @@ fn two_headers_are_punished_as_two_votes_are_and_once_for_each_place() {
     };
     let [votes, headers] = [two_votes, two_headers].map(|shown| {
         let mut world = World::new();
-        world.must(&key(2), Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns(1_000_000) }));
+        world.must(&key(2), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns(1_000_000) }));
         let (_, outcome) = world.must(&bob(), prove(shown(world.context, 2, 9)));
         let jail = query::jail(&world.state, &id_of(&key(2))).unwrap().unwrap();
         let score = query::reputation(&world.state, &id_of(&key(2))).unwrap().unwrap().score;
@@ -106,24 +107,24 @@ fn two_headers_are_punished_as_two_votes_are_and_once_for_each_place() {
     let both = |first, second| prove(Equivocation::Headers { first, second });
     let (one, other, third) = (signed(9, 3, b"one"), signed(9, 3, b"other"), signed(9, 3, b"third"));
     let (id, _) = world.must(&bob(), both(one, other));
-    assert_eq!(query::punished(&world.state, &SigningPlace::of_header(&third.header)).unwrap(), Some(id));
+    assert_eq!(query::punished(&world.state, &SigningSlot::of_header(&third.header)).unwrap(), Some(id));
     for again in [both(one, other), both(other, one), both(one, third), both(third, other)] {
         assert!(matches!(world.one(&alice(), again).rejection(), Some(Rejection::AlreadyDone(_))));
     }
-    // Its votes, another term and another height are places of their own.
+    // Votes, a different term and a different height each count as a separate offence.
     world.must(&bob(), prove(two_votes(context, 2, 9)));
     world.must(&bob(), both(signed(9, 4, b"one"), signed(9, 4, b"other")));
     world.must(&bob(), both(signed(10, 3, b"one"), signed(10, 3, b"other")));
     assert_eq!(query::jail(&world.state, &id_of(&key(2))).unwrap().unwrap().offences, 4);
 }
 
-/// The validators of the next epoch: node 2 is gone, the others have other keys.
+/// Returns the validator set of the next epoch: node 2 is removed and the others have new keys.
 fn next_set() -> ValidatorSet {
     let seat = |n: u8| Validator { node: NodeId(u64::from(n)), key: key(n + 150).public(), account: id_of(&key(n)) };
     ValidatorSet([1, 3, 4].map(seat).to_vec())
 }
 
-/// The chain after operators began a new epoch, as a recovery does.
+/// The chain after the operators have started a new epoch, as in a recovery.
 struct Later {
     world: World,
     epoch: Epoch,
@@ -156,14 +157,15 @@ impl Later {
 }
 
 #[test]
-fn a_recovery_pardons_nobody() {
+fn recovery_does_not_pardon_offences() {
     let mut world = World::new();
     pay(&mut world);
     let mut later = Later::begin(world, 1);
     later.one(10, None);
     let ended = query::epoch_validators(&later.world.state, Epoch(0)).unwrap().unwrap().ended;
     assert_eq!(ended, Some(TimeMs(later.world.genesis.time.0 + 10)));
-    // Node 2 votes no more, and its key of then is not its key of now; node 1 stayed and has another.
+    // Node 2 is no longer a validator, and node 1 has a new key. Both can still be slashed for messages signed with
+    // their old keys.
     for (validator, height) in [(2, 1), (1, 7)] {
         let outcome = later.one(10, Some(proof(&later.world, validator, height))).unwrap();
         let Outcome::Executed { effect: Effect::Slashed(Slashed { account, .. }), .. } = outcome else {
@@ -171,28 +173,28 @@ fn a_recovery_pardons_nobody() {
         };
         assert_eq!(account, id_of(&key(validator)));
     }
-    // What it proposed answers as what it voted for does.
+    // Conflicting headers from the old epoch are slashable too.
     let headers = prove(two_headers(later.world.context, 2, 1));
     assert!(later.one(10, Some(headers)).unwrap().is_executed());
     let again = later.one(10, Some(proof(&later.world, 2, 1))).unwrap();
     assert!(matches!(again.rejection(), Some(Rejection::AlreadyDone(_))));
-    // Keys of this epoch prove nothing about the one before.
+    // Signatures by the current epoch's keys are not evidence for the previous epoch.
     let vote = |block: &[u8]| vote(later.world.context, 3, 1, block).sign(&key(153));
     let forged = prove(Equivocation::Votes { first: vote(b"a"), second: vote(b"b") });
     assert!(matches!(later.one(10, Some(forged)).unwrap().rejection(), Some(Rejection::BadEvidence(_))));
-    // A bond of a leaver has come free by then: so long and no longer.
+    // Evidence expires after the unbonding period, when a former validator's stake has been released.
     later.one(WEEK_MS, None);
     let late = later.one(10, Some(proof(&later.world, 3, 1))).unwrap();
     let headers = prove(two_headers(later.world.context, 3, 1));
     let late_headers = later.one(10, Some(headers)).unwrap();
     for late in [late, late_headers] {
         let Some(Rejection::BadEvidence(why)) = late.rejection() else { panic!("{late:?}") };
-        assert!(why.contains("ended longer than 7 d ago"), "{why}");
+        assert!(why.to_string().contains("ended more than 7 d ago"), "{why}");
     }
 }
 
 #[test]
-fn epochs_that_answer_no_more_are_forgotten() {
+fn expired_epochs_are_pruned() {
     let mut later = Later::begin(World::new(), 1);
     for epoch in 2..=70 {
         later.one(WEEK_MS / 100, None);

@@ -1,4 +1,5 @@
-//! A thousand payments that race for money that is enough for some of them: exactly those pass, in whatever order and blocks they come.
+//! Overdraft protection: 1,000 payments compete for a balance that covers only some of them. Exactly that many succeed,
+//! regardless of order and block size.
 
 use crate::common::{self, World, agent_key, bob, id_of, key};
 use mesh30k_ledger::execute::{Zip215, select};
@@ -13,10 +14,10 @@ use rand_chacha::ChaCha8Rng;
 
 const RACERS: u64 = 1_000;
 const PRICE: u64 = 1_000;
-/// Payments there is money for.
+/// The number of payments that the balance covers.
 const AFFORDABLE: u64 = 137;
 
-/// A chain without fees on which an account owns the price of some, and a little less than the price of one more.
+/// Returns a ledger without fees, and an account whose balance is 1 uFTNS short of `AFFORDABLE + 1` payments.
 fn chain() -> (World, SecretKey) {
     let mut genesis = common::genesis();
     genesis.parameters.0.extend([(Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
@@ -27,14 +28,15 @@ fn chain() -> (World, SecretKey) {
     (world, payer)
 }
 
-/// Each to another receiver.
+/// Returns a payment to a recipient that is unique to `nonce`.
 fn payment(world: &World, payer: &SecretKey, nonce: u64) -> SignedTransaction {
     let to = id_of(&agent_key(u16::try_from(nonce).unwrap()));
     let op = Operation::Transfer(Transfer { to, amount: Uftns(PRICE), memo: String::new() });
     Transaction::new(&world.context, id_of(payer), nonce, common::FOREVER, Uftns::ftns(1), op).sign(&[payer])
 }
 
-/// Lets them race in blocks of so many, shuffled by a seed, as a proposer takes them; gives those that paid and what is left.
+/// Shuffles the payments with `seed` and executes them, at most `a_block` per block, using the proposer's selection
+/// logic. Returns the number of successful payments and the remaining balance.
 fn race(a_block: usize, seed: u64) -> (u64, u64) {
     let (mut world, payer) = chain();
     let mut waiting: Vec<SignedTransaction> = (0..RACERS).map(|nonce| payment(&world, &payer, nonce)).collect();
@@ -64,14 +66,14 @@ fn race(a_block: usize, seed: u64) -> (u64, u64) {
 }
 
 #[test]
-fn of_a_thousand_at_once_exactly_the_affordable_pass() {
+fn only_affordable_concurrent_payments_succeed() {
     for (a_block, seed) in [(1_000, 1), (1_000, 2), (100, 3)] {
         assert_eq!(race(a_block, seed), (AFFORDABLE, PRICE - 1), "{a_block} a block, seed {seed}");
     }
 }
 
 #[test]
-fn a_second_racer_for_the_same_number_is_refused_and_takes_nothing() {
+fn duplicate_nonce_is_rejected_without_charge() {
     let (mut world, payer) = chain();
     let first = payment(&world, &payer, 0);
     let second = {

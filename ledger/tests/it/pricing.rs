@@ -1,6 +1,6 @@
-//! What the true price promises, for whatever is asked.
+//! Property tests for the task price formula.
 
-use mesh30k_ledger::features::content::{most_royalty_ppm, quality_ppm};
+use mesh30k_ledger::features::content::{max_royalty_ppm, quality_ppm};
 use mesh30k_ledger::features::escrow::carbon_ug;
 use mesh30k_ledger::features::pricing::{ChargeTerms, Price, PriceInput, price};
 use mesh30k_ledger::parameters::{Parameter, Parameters};
@@ -49,9 +49,9 @@ fn of(input: &PriceInput) -> Price {
 }
 
 proptest! {
-    /// One rounding for all units together; none is ever paid twice.
+    /// Covering more units with quota never raises the base price. The lower bound is the price with all units covered.
     #[test]
-    fn more_quota_is_never_dearer_and_never_below_its_price(
+    fn quota_lowers_price_down_to_quota_price(
         input in input(), covered_units in 0..1_100_000_u64, more in 0..1_000_u64, covered_price in 0..=1_000_000_000_u64
     ) {
         let base = |covered_units| of(&PriceInput { covered_units, covered_price, ..input }).base.0;
@@ -69,13 +69,14 @@ proptest! {
         );
         prop_assert!(price.total <= input.limit);
         prop_assert!(price.discount <= input.access_fund && price.green <= input.carbon_pool);
-        // The worker always receives the base in full.
+        // The worker always receives the full base price.
         prop_assert_eq!(price.base.0, (input.units * 1_000).min(input.base_limit.0));
     }
 
-    /// It comes last: what it takes, nobody else would have had, and it is never more than its share.
+    /// The royalty is charged after all other amounts. It reduces no other party's payment and never exceeds the
+    /// royalty rate.
     #[test]
-    fn a_royalty_takes_from_the_requester_alone(input in input()) {
+    fn royalty_is_paid_only_by_requester(input in input()) {
         let (with, without) = (of(&input), of(&PriceInput { royalty_ppm: 0, ..input }));
         let base = u128::from(with.base.0);
         prop_assert!(u128::from(with.royalty.0) <= base * u128::from(input.royalty_ppm) / 1_000_000);
@@ -85,14 +86,14 @@ proptest! {
     }
 
     #[test]
-    fn access_never_pays_more(input in input()) {
+    fn access_list_never_pays_more(input in input()) {
         let inside = of(&PriceInput { access: true, terms: terms(true), ..input });
         let outside = of(&PriceInput { access: false, terms: terms(false), ..input });
         prop_assert!(inside.total <= outside.total);
     }
 
     #[test]
-    fn more_renewable_is_never_dearer_and_more_carbon_never_cheaper(
+    fn price_is_monotonic_in_renewables_and_carbon(
         input in input(), other in 0..=1_000_000_u32, energy in 0..10_000_000_u64, more in 0..1_000_000_u64,
     ) {
         let (low, high) = (input.renewable_ppm.min(other), input.renewable_ppm.max(other));
@@ -125,13 +126,14 @@ proptest! {
 }
 
 proptest! {
-    /// Whatever is charged, and to whom: what is needed to open and to be paid is enough for all of it.
+    /// If the ledger accepts a reserve both when opening an escrow and when releasing a part, the reserve covers every
+    /// charge.
     #[test]
-    fn a_reserve_that_was_taken_pays_every_charge_in_full(
+    fn accepted_reserve_covers_every_charge(
         input in input(), spare in 0..10_000_u64, royalty_ppm in 0..=200_000_u32, stars in 1..=5_u64, ratings in 0..1_000_u64,
     ) {
         let parameters = Parameters::default();
-        let terms = ChargeTerms { royalty_ppm: most_royalty_ppm(royalty_ppm), ..input.terms };
+        let terms = ChargeTerms { royalty_ppm: max_royalty_ppm(royalty_ppm), ..input.terms };
         let needed = terms.reserve(input.base_limit, &parameters);
         let reserved = Uftns(needed.total().0 + spare);
         let asked = u64::from(royalty_ppm) * quality_ppm(stars * ratings, ratings) / 1_000_000;
@@ -148,8 +150,8 @@ proptest! {
 }
 
 #[test]
-fn footprints_round_up_by_the_formula() {
-    // 1 kWh at 400 g/kWh is 400 g; half of it contracted renewable: 200 g.
+fn footprint_follows_formula_and_rounds_up() {
+    // 1 kWh at 400 g/kWh is 400 g. With 50 % contracted renewable energy it is 200 g.
     assert_eq!(carbon_ug(3_600_000_000, 400_000, 0), Some(400_000_000));
     assert_eq!(carbon_ug(3_600_000_000, 400_000, 500_000), Some(200_000_000));
     assert_eq!(carbon_ug(1, 1, 0), Some(1));

@@ -1,4 +1,4 @@
-//! The order of queues, and emergencies that change it.
+//! Scheduling priority, and the emergencies that affect it.
 
 use crate::common::{self, World, alice, key, operator, region};
 use mesh30k_ledger::features::purpose::{Purpose, SchedulingPriority, priority_milli};
@@ -27,13 +27,13 @@ fn standing() -> impl Strategy<Value = SchedulingPriority> {
 
 proptest! {
     #[test]
-    fn whatever_waited_an_hour_longer_goes_first(one in standing(), other in standing()) {
+    fn extra_hour_of_waiting_outranks_everything(one in standing(), other in standing()) {
         let longer = SchedulingPriority { waited_ms: other.waited_ms + 3_600_000, ..one };
         prop_assert!(priority_milli(&longer) >= priority_milli(&other));
     }
 
     #[test]
-    fn lists_renewables_emergencies_and_waiting_never_put_back(one in standing(), more in 0..1_000_000_u32) {
+    fn priority_is_monotonic_in_every_factor(one in standing(), more in 0..1_000_000_u32) {
         let now = priority_milli(&one);
         for better in [
             SchedulingPriority { access: true, ..one },
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn reputation_drifts_back_to_where_it_began(score in 0..=1_000_u32, half_lives in 0..40_u64) {
+    fn reputation_decays_to_initial_score(score in 0..=1_000_u32, half_lives in 0..40_u64) {
         let record = ReputationRecord { score, updated_at: TimeMs(5), because: Hash::ZERO, ages_from: TimeMs(5) };
         let later = record.score_at(TimeMs(5 + half_lives * HALF_LIFE_MS));
         let away = |score: u32| score.abs_diff(500);
@@ -57,7 +57,7 @@ proptest! {
 }
 
 #[test]
-fn factors_are_those_of_the_rules() {
+fn priority_factors_match_specification() {
     let plain = |purpose| SchedulingPriority {
         purpose,
         access: false,
@@ -81,7 +81,7 @@ fn factors_are_those_of_the_rules() {
 }
 
 #[test]
-fn two_signals_make_an_emergency_and_two_lift_it() {
+fn two_signals_declare_or_lift_emergency() {
     let mut world = World::new();
     let signal = |world: &mut World, who: &SecretKey, until: Option<TimeMs>| {
         let op = SignalEmergency { region: region("BD"), kind: "flood".into(), until };
@@ -106,7 +106,7 @@ fn two_signals_make_an_emergency_and_two_lift_it() {
     assert!(in_force(&world));
     signal(&mut world, &operator(), None);
     assert!(!in_force(&world));
-    // Declared again, over by itself.
+    // Declare the emergency again and let it expire.
     let until = end(&world, 50_000);
     signal(&mut world, &key(1), until);
     signal(&mut world, &key(3), until);
@@ -115,16 +115,16 @@ fn two_signals_make_an_emergency_and_two_lift_it() {
     assert!(!in_force(&world));
 
     let until = end(&world, 1_000);
-    assert!(matches!(signal(&mut world, &alice(), until).rejection(), Some(Rejection::NotInOffice { .. })));
+    assert!(matches!(signal(&mut world, &alice(), until).rejection(), Some(Rejection::MissingRole { .. })));
     let past = signal(&mut world, &key(1), Some(TimeMs(1)));
     assert!(matches!(past.rejection(), Some(Rejection::DeadlinePassed { .. })));
     let until = end(&world, 8 * 24 * 3_600_000);
     assert!(matches!(signal(&mut world, &key(1), until).rejection(), Some(Rejection::DeadlineTooFar { .. })));
 }
 
-/// What a host asks its ledger when several tasks wait.
+/// A host reads task priorities from the ledger to decide which waiting task runs first.
 #[test]
-fn a_tasks_standing_is_read_from_the_ledger() {
+fn task_priority_is_read_from_ledger() {
     let mut world = common::tasks::mesh(World::new());
     let escrow = common::tasks::open(&mut world, 1, 10_000_000);
     let host = query::node(&world.state, mesh30k_ledger::types::NodeId(1)).unwrap().unwrap();
@@ -147,7 +147,7 @@ fn a_tasks_standing_is_read_from_the_ledger() {
 }
 
 #[test]
-fn a_flood_and_a_fire_are_two_emergencies() {
+fn emergency_kinds_are_tracked_separately() {
     let mut world = World::new();
     let signal = |world: &mut World, who: &SecretKey, kind: &str, ms: Option<u64>| {
         let until = ms.map(|ms| world.now().plus_ms(ms));
@@ -162,7 +162,7 @@ fn a_flood_and_a_fire_are_two_emergencies() {
     assert_eq!(ends(&world), [false, false], "one word on each");
     signal(&mut world, &key(2), "flood", Some(90_000));
     assert_eq!(ends(&world), [true, false]);
-    // The word on the fire was not used up by the flood.
+    // Declaring the flood did not consume the signal for the fire.
     signal(&mut world, &key(3), "fire", Some(200_000));
     assert_eq!(ends(&world), [true, true]);
     signal(&mut world, &key(1), "flood", None);
@@ -173,7 +173,7 @@ fn a_flood_and_a_fire_are_two_emergencies() {
     let record = query::emergency(&world.state, region("BD")).unwrap().unwrap();
     assert!(record.is_in_force(world.now()));
 
-    // Kinds nobody came back to make room; live ones do not.
+    // Stale emergency kinds are evicted to free capacity. Active ones are not.
     for n in 0..MAX_KINDS - 1 {
         assert!(signal(&mut world, &key(1), &format!("kind {n}"), Some(1_000)).is_executed());
     }

@@ -1,4 +1,4 @@
-//! Quota: allocated to hosts, lent, sold, set aside, and lent by an emergency. Whatever happens, it adds up and comes back.
+//! Quota: allocation to hosts, loans, sales, reservations and emergency draws. Units are always conserved.
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{World, alice, bob, genesis, id_of, key, operator, region};
@@ -14,10 +14,10 @@ use mesh30k_ledger::types::{Capabilities, EscrowId, Hash, TimeMs, Uftns};
 use proptest::prelude::*;
 
 const PERIOD_MS: u64 = 86_400_000;
-/// Forty agents of node 1 bring its account so much.
+/// The quota that node 1 gets for its 40 agents.
 const BROUGHT: u64 = 40 * 4_800;
 
-/// Work costs twice the voted price at any hour.
+/// Returns a ledger in which work always costs twice the reference price.
 fn world() -> World {
     let mut genesis = genesis();
     for (parameter, value) in
@@ -51,7 +51,7 @@ fn reserve(world: &mut World, who: &SecretKey, escrow: EscrowId, units: u64) -> 
     world.one(who, Operation::ReserveQuota(ReserveQuota { escrow, units }))
 }
 
-/// Has part of a task paid; gives what the worker got.
+/// Pays for one part of a task and returns the worker's pay.
 fn release(world: &mut World, escrow: EscrowId, part: u32) -> u64 {
     let receipt = receipt(world, report(part));
     match world.one(&alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt })) {
@@ -61,26 +61,26 @@ fn release(world: &mut World, escrow: EscrowId, part: u32) -> u64 {
 }
 
 #[test]
-fn covered_units_cost_no_more_than_the_voted_price() {
+fn covered_units_cost_at_most_reference_price() {
     let mut world = world();
     assert_eq!(quota(&world, &key(1)).allocated, BROUGHT);
     give(&mut world, &alice(), 8, None);
     let task = open(&mut world, 3, PERIOD_MS / 2);
     assert!(reserve(&mut world, &alice(), task, 8).is_executed());
     assert_eq!((quota(&world, &alice()).free(), quota(&world, &alice()).tradeable()), (0, 0));
-    // Five units each: the first part is covered, of the second three units are, of the third none.
+    // Each part is five units. Quota covers all of the first part, three units of the second and none of the third.
     let paid: Vec<u64> = (0..3).map(|part| release(&mut world, task, part)).collect();
     assert!(paid[0] == 5_000 && paid[1] < 7_001 && paid[1] > 6_990 && paid[2] > 9_990, "{paid:?}");
     let after = quota(&world, &alice());
     assert_eq!((after.used, after.reserved.len(), after.free()), (8, 0, 0));
-    // The next period frees what was used.
+    // Used quota becomes available again in the next period.
     world.run(PERIOD_MS, vec![]);
     let task = open(&mut world, 1, PERIOD_MS / 2);
     assert!(reserve(&mut world, &alice(), task, 8).is_executed());
 }
 
 #[test]
-fn what_a_task_does_not_use_is_free_when_it_ends() {
+fn unused_reservation_is_freed_when_task_ends() {
     let mut world = world();
     give(&mut world, &alice(), 100, None);
     let (short, paid) = (open(&mut world, 1, 5_000), open(&mut world, 1, PERIOD_MS / 2));
@@ -101,7 +101,7 @@ fn what_a_task_does_not_use_is_free_when_it_ends() {
 }
 
 #[test]
-fn a_loan_comes_back_by_itself_from_under_what_was_set_aside() {
+fn loan_expires_even_if_quota_is_reserved() {
     let mut world = world();
     let before = world.balance(&id_of(&alice()));
     give(&mut world, &alice(), 30, None);
@@ -109,7 +109,7 @@ fn a_loan_comes_back_by_itself_from_under_what_was_set_aside() {
     assert!(before - world.balance(&id_of(&alice())) >= 14);
     let (lender, borrower) = (quota(&world, &key(1)), quota(&world, &alice()));
     assert_eq!((lender.allocated, lender.lent, lender.open), (BROUGHT - 30, 70, 1));
-    // What is borrowed is for use, not for trade.
+    // Borrowed quota can be used but not traded.
     assert_eq!((borrower.free(), borrower.tradeable()), (100, 30));
     let task = open(&mut world, 3, 10 * PERIOD_MS);
     assert!(reserve(&mut world, &alice(), task, 90).is_executed());
@@ -120,11 +120,11 @@ fn a_loan_comes_back_by_itself_from_under_what_was_set_aside() {
 }
 
 #[test]
-fn only_who_owns_a_hundred_trades_and_an_offer_is_taken_once() {
+fn trading_needs_minimum_balance_and_open_offer() {
     let mut world = world();
     let offered = offer(&mut world, &key(1), 10, 1_000_000, Some(3));
     assert_eq!((quota(&world, &key(1)).offered, quota(&world, &key(1)).free()), (10, BROUGHT - 10));
-    // The operator began with exactly a hundred, and pays for asking.
+    // The operator started with exactly the minimum balance of 100 FTNS, so the fee takes it below the minimum.
     let poor = take(&mut world, &operator(), offered);
     let poor = take(&mut world, &operator(), offered).rejection().cloned().or_else(|| poor.rejection().cloned());
     assert!(matches!(poor, Some(Rejection::Overdrawn { needed, .. }) if needed == Uftns::ftns(100)));
@@ -134,12 +134,12 @@ fn only_who_owns_a_hundred_trades_and_an_offer_is_taken_once() {
     assert!(matches!(world.one(&key(1), withdraw(offered)).rejection(), Some(Rejection::AlreadyDone(_))));
     let other = offer(&mut world, &key(1), 10, 1, None);
     assert!(world.one(&key(1), withdraw(other)).is_executed());
-    assert!(matches!(take(&mut world, &alice(), other).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(take(&mut world, &alice(), other).rejection(), Some(Rejection::Unknown(_))));
     assert_eq!(quota(&world, &key(1)).free(), BROUGHT - 10);
 }
 
 #[test]
-fn offers_and_tasks_with_quota_are_bounded() {
+fn offer_and_reservation_counts_are_limited() {
     let mut world = world();
     for _ in 0..MAX_OFFERS {
         offer(&mut world, &key(1), 1, 0, None);
@@ -156,7 +156,7 @@ fn offers_and_tasks_with_quota_are_bounded() {
     }
 }
 
-/// Node 1's account mines with 40 units and enjoys luxury with 60; a flood is declared in Kenya, where Alice is.
+/// Node 1 reserves 40 units for mining and 60 for a luxury task. Then a flood is declared in Alice's region.
 fn flood(until: TimeMs, world: &mut World) -> (EscrowId, EscrowId, EscrowId) {
     let task = |world: &mut World, purpose, units| {
         let op = EscrowOpen {
@@ -193,7 +193,7 @@ fn draw(world: &mut World, escrow: EscrowId, units: u64) -> Outcome {
     world.one(&alice(), Operation::DrawQuota(DrawQuota { escrow, units }))
 }
 
-/// Everything that was taken is back where it was.
+/// Returns whether all quota that the emergency drew has been returned.
 fn is_back(world: &World, mining: EscrowId, luxury: EscrowId) -> bool {
     let (lender, drawer) = (quota(world, &key(1)), quota(world, &alice()));
     (lender.yielded, drawer.drawn, drawer.reserved.len()) == (0, 0, 0)
@@ -202,7 +202,7 @@ fn is_back(world: &World, mining: EscrowId, luxury: EscrowId) -> bool {
 }
 
 #[test]
-fn an_emergency_lends_from_the_least_urgent_and_lists_it() {
+fn emergency_draws_from_lowest_priority_first() {
     let mut world = world();
     let until = world.now().plus_ms(2 * PERIOD_MS);
     let (mining, luxury, relief) = flood(until, &mut world);
@@ -214,13 +214,13 @@ fn an_emergency_lends_from_the_least_urgent_and_lists_it() {
     assert!(matches!(draw(&mut world, relief, 1).rejection(), Some(Rejection::AlreadyDone(_))));
     assert!(matches!(reserve(&mut world, &alice(), relief, 0).rejection(), Some(Rejection::AlreadyDone(_))));
     assert_eq!(release(&mut world, relief, 0), 5_000);
-    // It ends by itself; what relief used is not missing from what goes back.
+    // The emergency expires. All drawn quota is returned, including the units that the relief task used.
     world.run(2 * PERIOD_MS + 1, vec![]);
     assert!(is_back(&world, mining, luxury), "{:?}", quota(&world, &key(1)));
 }
 
 #[test]
-fn what_was_drawn_comes_back_when_it_is_lifted_or_the_task_ends_or_was_for_something_else() {
+fn drawn_quota_returns_on_lift_end_or_reclassification() {
     for how in 0..3 {
         let mut world = world();
         let until = world.now().plus_ms(2 * PERIOD_MS);
@@ -251,13 +251,13 @@ fn what_was_drawn_comes_back_when_it_is_lifted_or_the_task_ends_or_was_for_somet
 }
 
 #[test]
-fn nothing_is_lent_without_an_emergency_there_or_to_other_work() {
+fn draw_needs_local_emergency_and_relief_purpose() {
     let mut world = world();
     let until = world.now().plus_ms(PERIOD_MS);
     let (mining, luxury, relief) = flood(until, &mut world);
     let other = open(&mut world, 1, PERIOD_MS);
     assert!(matches!(draw(&mut world, other, 1).rejection(), Some(Rejection::NoEmergency(_))));
-    // What counts for something better yields no longer.
+    // A task that is reclassified to a higher priority no longer gives up its quota.
     for n in [2, 3] {
         let op = ReclassifyPurpose { escrow: mining, purpose: Purpose::ClimateScience };
         world.must(&key(n), Operation::ReclassifyPurpose(op));
@@ -300,9 +300,9 @@ fn moves() -> impl Strategy<Value = Move> {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
-    /// `World::run` checks after every block that nobody lends more than it has and that what is lent is borrowed.
+    /// `World::run` checks after each block that no account lends more than it has, and that loans equal borrowings.
     #[test]
-    fn units_are_neither_made_nor_lost_and_every_loan_comes_back(moves in proptest::collection::vec(moves(), 1..40)) {
+    fn quota_is_conserved_and_loans_are_returned(moves in proptest::collection::vec(moves(), 1..40)) {
         let mut world = world();
         let mut offers = Vec::new();
         let task = open(&mut world, 1, 300 * PERIOD_MS);

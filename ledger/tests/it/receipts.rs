@@ -1,4 +1,4 @@
-//! Receipts hold offline, and no bit of them can change.
+//! Transaction receipts verify offline and are tamper-evident.
 
 use crate::common::{World, alice, bob, genesis, id_of, key};
 use mesh30k_ledger::authority::AuthorityError;
@@ -25,7 +25,7 @@ fn receipt() -> (World, Receipt) {
 }
 
 #[test]
-fn a_receipt_holds_against_the_genesis_alone() {
+fn receipt_verifies_against_genesis_alone() {
     let (_, receipt) = receipt();
     assert_eq!(receipt.verify(&genesis()), Ok(()));
     let json = serde_json::to_string(&receipt).unwrap();
@@ -44,7 +44,7 @@ fn a_receipt_holds_against_the_genesis_alone() {
 }
 
 #[test]
-fn one_flipped_bit_anywhere_is_refused() {
+fn any_flipped_bit_is_rejected() {
     let (_, receipt) = receipt();
     let bytes = encode(&receipt);
     let genesis = genesis();
@@ -58,7 +58,7 @@ fn one_flipped_bit_anywhere_is_refused() {
 }
 
 #[test]
-fn the_reason_is_told() {
+fn verification_error_names_cause() {
     let (_, good) = receipt();
     let genesis = genesis();
     let check = |change: &dyn Fn(&mut Receipt)| {
@@ -83,7 +83,7 @@ fn the_reason_is_told() {
         }),
         CertificateError::TooFew { votes: 2, quorum: 3, .. }
     ));
-    assert_eq!(certificate(&|c| c.signatures[2].node = NodeId(9)), CertificateError::Stranger(NodeId(9)));
+    assert_eq!(certificate(&|c| c.signatures[2].node = NodeId(9)), CertificateError::UnknownSigner(NodeId(9)));
     let later = check(&|r| {
         let FinalityProof { header, certificate, .. } = &mut r.finality;
         (header.epoch, certificate.epoch) = (Epoch(1), Epoch(1));
@@ -102,7 +102,7 @@ fn the_reason_is_told() {
 }
 
 #[test]
-fn state_and_history_are_proven_under_the_commitment() {
+fn state_and_history_proofs_verify_against_commitment() {
     let (mut world, receipt) = receipt();
     let root = receipt.finality.commitment.state_root;
     let (here, absent) = (query::account_key(&id_of(&bob())), query::account_key(&id_of(&key(222))));

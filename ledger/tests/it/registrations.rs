@@ -1,4 +1,4 @@
-//! What registering costs, and that nobody takes a newcomer's keys.
+//! Node registration: its price, and protection against theft of a new node's keys.
 
 use crate::common::{World, agents, alice, bob, id_of, key, node_registration, register};
 use mesh30k_ledger::operation::{Operation, RegisterHost};
@@ -8,22 +8,22 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{AccountId, Uftns};
 
-/// Node `n` registers, and `sponsor` pays.
+/// Registers node `n`, with the fee paid by node `sponsor`.
 pub fn sponsored(world: &mut World, n: u8, sponsor: u8) -> Outcome {
     world.sponsored(&key(n), register(Some(node_registration(n)), agents(0..2)), sponsor)
 }
 
 #[test]
-fn a_pending_registration_is_of_no_use_to_a_thief() {
+fn pending_registration_cannot_be_front_run() {
     let mut world = World::new();
     let seen = world.tx(&key(9), register(Some(node_registration(9)), agents(0..2))).op;
     let Operation::RegisterHost(RegisterHost { node: Some(node), agents }) = seen else { panic!("{seen:?}") };
-    // As it is, with the newcomer's signature, under the thief's own account.
+    // The attacker resubmits the signed registration unchanged from its own account.
     let mut stolen = world.tx(&alice(), register(None, agents.clone()));
     stolen.op = Operation::RegisterHost(RegisterHost { node: Some(node.clone()), agents: agents.clone() });
     let outcome = world.run(10, vec![stolen.sign(&[&alice()])]).1.outcomes.remove(0);
     assert_eq!(outcome.rejection(), Some(&Rejection::TransportKeyUnproven));
-    // With a transport key of the thief's own: what else is in it keeps nobody out.
+    // The attacker copies the other fields and uses its own transport key. This does not block the real node.
     let mut own = node_registration(8);
     own.store_id = node.registration.store_id;
     own.host_key = node.registration.host_key;
@@ -34,23 +34,23 @@ fn a_pending_registration_is_of_no_use_to_a_thief() {
 }
 
 #[test]
-fn only_a_validators_word_makes_a_node_free() {
+fn only_validator_sponsorship_waives_price() {
     let mut world = World::new();
     let price = Parameter::RegistrationPrice.default_value();
     let (treasury, balance) =
         (|world: &World| query::totals(&world.state).unwrap().treasury, |world: &World, id| world.balance(id));
-    // Not the one that proposes the blocks, which has its part of the fees.
+    // Use a validator other than the proposer, which earns a share of the fees.
     let validator: AccountId = id_of(&key(2));
     let before = (treasury(&world), balance(&world, &validator));
     let outcome = sponsored(&mut world, 20, 2);
     assert!(outcome.is_executed());
     assert_eq!((treasury(&world), balance(&world, &validator)), (before.0, before.1 - outcome.fee().0));
-    // Whoever has money pays for itself,
+    // An unsponsored node pays the registration price.
     let before = world.balance(&id_of(&alice()));
     let outcome = world.one(&alice(), register(Some(node_registration(21)), vec![]));
     assert_eq!(world.balance(&id_of(&alice())), before - price - outcome.fee().0);
     assert_eq!(treasury(&world), Uftns(price));
-    // and a sponsor that is no validator is no way round it.
+    // A sponsor that is not a validator does not waive the price.
     let poor = key(30);
     world.must(
         &bob(),

@@ -1,4 +1,4 @@
-//! Every refusal, with what it takes and what it leaves alone.
+//! Transaction rejections: what each one charges and what it leaves unchanged.
 
 use crate::common::{FOREVER, START, World, agents, alice, bob, id_of, key, node_registration, operator, register};
 use mesh30k_ledger::execute::BlockError;
@@ -21,7 +21,7 @@ fn void(world: &World, signed: SignedTransaction) -> Rejection {
     }
 }
 
-/// Rejected, and apart from nonce and fee of the account (and the proposer's share) nothing changed.
+/// Asserts a rejection that changes only the sender's nonce and fee (and the proposer's share).
 fn charged(world: &mut World, from: &SecretKey, signed: SignedTransaction) -> Rejection {
     let before = world.state.clone();
     let nonce = query::next_nonce(&world.state, &id_of(from)).unwrap();
@@ -37,10 +37,10 @@ fn charged(world: &mut World, from: &SecretKey, signed: SignedTransaction) -> Re
         state.entries().filter(|(k, _)| keep(k)).map(|(k, v)| (k.to_vec(), v.to_vec())).collect::<Vec<_>>()
     };
     assert_eq!(committed(&before), committed(&world.state), "something else changed");
-    outcome.rejection().expect("rejected").clone()
+    *outcome.rejection().expect("rejected")
 }
 
-/// Rejected without nonce and fee: the state root is that of an empty block.
+/// Asserts a rejection that consumes neither nonce nor fee: the state root equals that of an empty block.
 fn uncharged(world: &World, signed: SignedTransaction) -> Rejection {
     let (_, empty) = world.try_run(1, vec![]).unwrap();
     let (_, mut full) = world.try_run(1, vec![signed]).unwrap();
@@ -48,11 +48,11 @@ fn uncharged(world: &World, signed: SignedTransaction) -> Rejection {
     assert_ne!(empty.commitment.outcomes_root, full.commitment.outcomes_root);
     let outcome = full.outcomes.remove(0);
     assert_eq!(outcome.fee(), Uftns::ZERO);
-    outcome.rejection().expect("rejected").clone()
+    *outcome.rejection().expect("rejected")
 }
 
 #[test]
-fn what_is_not_signed_for_this_chain_makes_the_block_void() {
+fn badly_signed_transaction_voids_block() {
     let world = World::new();
     let tx = world.tx(&alice(), pay(&bob(), 5));
     let foreign = Transaction { chain: ChainId::new("other").unwrap(), ..tx.clone() }.sign(&[&alice()]);
@@ -66,18 +66,18 @@ fn what_is_not_signed_for_this_chain_makes_the_block_void() {
     let mut altered = tx.clone().sign(&[&alice()]);
     altered.tx.nonce = 1;
     assert!(matches!(void(&world, altered), Rejection::BadSignature(_)));
-    assert!(matches!(void(&world, tx.clone().sign(&[&bob()])), Rejection::StrangerKey { .. }));
-    assert!(matches!(void(&world, tx.clone().sign(&[&alice(), &bob()])), Rejection::StrangerKey { .. }));
+    assert!(matches!(void(&world, tx.clone().sign(&[&bob()])), Rejection::UnauthorisedKey { .. }));
+    assert!(matches!(void(&world, tx.clone().sign(&[&alice(), &bob()])), Rejection::UnauthorisedKey { .. }));
     assert!(matches!(void(&world, tx.clone().sign(&[])), Rejection::BelowThreshold { found: 0, .. }));
     let mut order = tx.clone().sign(&[&alice()]);
     order.signatures.push(order.signatures[0]);
     assert!(matches!(void(&world, order), Rejection::SignatureOrder(_)));
     let sponsored = Transaction { sponsor: Some(id_of(&bob())), ..tx }.sign(&[&alice()]);
-    assert!(matches!(void(&world, sponsored), Rejection::SponsorNotAllowed(_)));
+    assert!(matches!(void(&world, sponsored), Rejection::SponsorNotAllowed));
 }
 
 #[test]
-fn expired_replayed_and_unknown_take_nothing() {
+fn expired_replayed_and_unknown_are_not_charged() {
     let mut world = World::new();
     let tx = world.tx(&alice(), pay(&bob(), 5));
     let late = Transaction { valid_until: START, ..tx.clone() }.sign(&[&alice()]);
@@ -95,7 +95,7 @@ fn expired_replayed_and_unknown_take_nothing() {
 }
 
 #[test]
-fn what_fails_takes_nonce_and_fee_and_nothing_else() {
+fn failed_transaction_costs_only_nonce_and_fee() {
     let mut world = World::new();
     let world = &mut world;
     let signed = world.signed(&alice(), pay(&bob(), u64::MAX));
@@ -108,7 +108,7 @@ fn what_fails_takes_nonce_and_fee_and_nothing_else() {
     let signed = world.signed(&alice(), Operation::Transfer(memo));
     assert!(matches!(charged(world, &alice(), signed), Rejection::OutOfBounds { found: 129, max: 128, .. }));
 
-    // All or nothing: the second payment is too much, the first must not stay.
+    // A batch is atomic: the second payment overdraws the account, so the first is rolled back.
     let item = |amount| TransferItem { to: id_of(&bob()), amount: Uftns(amount) };
     let batch = BatchTransfer { transfers: vec![item(7), item(Uftns::ftns(1_000_000).0)] };
     let signed = world.signed(&alice(), Operation::BatchTransfer(batch));
@@ -127,7 +127,7 @@ fn what_fails_takes_nonce_and_fee_and_nothing_else() {
 }
 
 #[test]
-fn accounts_of_several_keys_need_their_threshold() {
+fn multisig_account_requires_threshold() {
     let mut world = World::new();
     let (a, b, c) = (key(120), key(121), key(122));
     let policy = KeyPolicy::new(2, vec![a.public(), b.public(), c.public()]);
@@ -140,13 +140,13 @@ fn accounts_of_several_keys_need_their_threshold() {
     let one = tx.clone().sign(&[&a]).with_policy(policy.clone());
     assert!(matches!(void(&world, one), Rejection::BelowThreshold { found: 1, threshold: 2, .. }));
     assert!(world.run(1, vec![tx.clone().sign(&[&a, &c]).with_policy(policy)]).1.outcomes[0].is_executed());
-    // Known from now on.
+    // The ledger has stored the policy, so later transactions can omit it.
     let next = Transaction { nonce: 1, ..tx }.sign(&[&b, &c]);
     assert!(world.run(1, vec![next]).1.outcomes[0].is_executed());
 }
 
 #[test]
-fn blocks_that_do_not_follow_are_refused_alike() {
+fn invalid_headers_are_rejected_deterministically() {
     use mesh30k_ledger::block::Block;
     use mesh30k_ledger::execute::execute;
     let mut world = World::new();
@@ -157,7 +157,7 @@ fn blocks_that_do_not_follow_are_refused_alike() {
         ("WrongHeight", |h| h.height = h.height.next()),
         ("WrongParent", |h| h.parent = Hash::ZERO),
         ("WrongStateRoot", |h| h.parent_state_root = Hash::ZERO),
-        ("TimeNotRising", |h| h.time = TimeMs(h.time.0 - 5)),
+        ("TimeNotIncreasing", |h| h.time = TimeMs(h.time.0 - 5)),
         ("WrongValidators", |h| h.next_validators_hash = Hash::ZERO),
         ("UnknownProposer", |h| h.proposer = NodeId(9)),
         ("BadProposerSignature", |h| h.proposer = NodeId(2)),

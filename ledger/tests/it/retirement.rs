@@ -1,4 +1,4 @@
-//! What workers below the renewable target owe in retired credits, and how it is settled.
+//! Credit retirement: what workers below the renewable target owe, and how the obligation is settled.
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{self, World, alice, bob, id_of, key};
@@ -14,10 +14,11 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{EscrowId, Hash, PERIOD_MS, Uftns};
 use proptest::prelude::*;
 
-/// Of a part of 7,125 ug at 25 % renewable: 45 %.
+/// Credits owed for one part: 45 % of its 7,125 ug. The renewable share is 25 %, which is 45 percentage points below
+/// the target.
 const OWED_UG: u64 = 3_207;
 
-/// Pays a part; gives its price and what the worker's balance grew by. Node 1 works and also proposes, so its fees are taken off.
+/// Pays for a part. Returns its price and the worker's income, excluding the fee share that node 1 earns as proposer.
 fn pay(world: &mut World, escrow: EscrowId, report: TaskReport) -> (Price, u64) {
     let before = world.balance(&id_of(&key(1)));
     let receipt = receipt(world, report);
@@ -41,7 +42,7 @@ fn owed(world: &World) -> RetirementRecord {
 }
 
 #[test]
-fn nobody_is_charged_before_the_period_is_over_or_while_nobody_sells() {
+fn charge_needs_ended_period_and_available_credits() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 8, 9 * PERIOD_MS);
     issue(&mut world, b"some", 1_000);
@@ -54,7 +55,7 @@ fn nobody_is_charged_before_the_period_is_over_or_while_nobody_sells() {
     assert_eq!((price.withheld, price.base.0), (Uftns::ZERO, paid), "all credits are retired: none can be had");
     assert_eq!((owed(&world).accrued_ug, owed(&world).due_ug), (OWED_UG, OWED_UG));
 
-    // A thousand can be had: as much is charged and no more, into the carbon pool.
+    // Credits for 1,000 ug are available, so only that much is charged. The money goes to the carbon pool.
     issue(&mut world, b"more", 1_000);
     let pool = query::totals(&world.state).unwrap().carbon_pool.0;
     let (price, paid) = pay(&mut world, escrow, report(2));
@@ -62,7 +63,11 @@ fn nobody_is_charged_before_the_period_is_over_or_while_nobody_sells() {
     let totals = query::totals(&world.state).unwrap();
     assert_eq!(totals.carbon_pool.0, pool + price.carbon.0 - price.green.0 + 100);
     assert_eq!((owed(&world).due_ug, owed(&world).paid_ug), (OWED_UG - 1_000, 1_000));
-    assert_eq!(query::credit_totals(&world.state).unwrap().held_ug, 1_000, "paying retires nobody else's credits");
+    assert_eq!(
+        query::credit_totals(&world.state).unwrap().held_ug,
+        1_000,
+        "paying does not retire other accounts' credits"
+    );
 }
 
 #[test]
@@ -72,21 +77,21 @@ fn retired_credits_count_once_early_or_late() {
     issue(&mut world, b"e", 1_000_000);
     let to = id_of(&key(1));
     world.must(&bob(), Operation::TransferCredits(TransferCredits { to, amount_ug: 500_000 }));
-    // Before anything is owed, and more than will be due.
+    // Retire credits in advance. The amount is slightly more than the coming obligation.
     world.must(&key(1), Operation::RetireCredits(RetireCredits { amount_ug: OWED_UG + 7 }));
     pay(&mut world, escrow, report(0));
     world.run(PERIOD_MS, vec![]);
     assert_eq!(pay(&mut world, escrow, report(1)).0.withheld, Uftns::ZERO);
     assert_eq!((owed(&world).due_ug, owed(&world).counted_ug), (0, OWED_UG));
     world.run(PERIOD_MS, vec![]);
-    // Seven are left of what was retired; the rest is paid, rounded up.
+    // 7 ug of the retired credits remain. The rest is charged, rounded up.
     let (price, _) = pay(&mut world, escrow, report(2));
     assert_eq!(price.withheld, Uftns((OWED_UG - 7).div_ceil(10)));
     assert_eq!((owed(&world).due_ug, owed(&world).counted_ug, owed(&world).paid_ug), (0, OWED_UG + 7, OWED_UG - 7));
 }
 
 #[test]
-fn whoever_is_renewable_enough_owes_nothing_and_a_vote_may_end_the_duty() {
+fn nothing_is_owed_at_renewable_target() {
     let mut genesis = common::genesis();
     genesis.nodes[0].renewable_ppm = 700_000;
     let mut world = mesh(World::of(genesis));
@@ -105,10 +110,11 @@ fn whoever_is_renewable_enough_owes_nothing_and_a_vote_may_end_the_duty() {
 }
 
 proptest! {
-    /// Whatever is owed, retired, offered and earned: nobody pays more than it earns, more than it owes, or for more than there is;
-    /// what is due is retired, paid or still due; and what is paid costs the price, rounded up by less than one.
+    /// The amount withheld is bounded by the worker's payout, its obligation and the credit supply. Every microgram
+    /// that was due is either retired, paid for or still due. The amount equals the micrograms paid for times the
+    /// credit price, rounded up.
     #[test]
-    fn a_charge_is_bounded_by_payout_duty_and_supply(
+    fn charge_is_bounded_by_payout_obligation_and_supply(
         due_ug: u64, retired_ug: u64, payout: u64, price in 0..=1_000_000_000_000_u64, supply_ug: u64, small: bool
     ) {
         let (payout, supply_ug) = if small { (payout % 10_000, supply_ug % 100_000) } else { (payout, supply_ug) };
@@ -122,7 +128,8 @@ proptest! {
         prop_assert_eq!(record.due_ug + record.paid_ug + record.counted_ug, due_ug);
         let exact = u128::from(record.paid_ug) * u128::from(price);
         prop_assert_eq!(u128::from(charge), exact.div_ceil(1_000_000));
-        // What could be paid was.
+        // The charge is as large as possible: nothing is left to pay, or one more microgram would exceed the supply or
+        // the payout.
         let next = (u128::from(record.paid_ug) + 1) * u128::from(price);
         let stopped = record.due_ug == 0 || record.paid_ug == supply_ug || next > u128::from(payout) * 1_000_000;
         prop_assert!(stopped);

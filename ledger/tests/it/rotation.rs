@@ -1,4 +1,4 @@
-//! New keys for old ones: the account keeps its name and its money, the old keys keep no power.
+//! Key rotation: the account keeps its id and balance, and the old keys lose all authority.
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{World, agent_key, alice, bob, id_of, key};
@@ -31,9 +31,9 @@ fn void(world: &World, signed: SignedTransaction) -> Rejection {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Through any chain of policies: each set of keys rules from its block to the next, alone.
+    /// After each rotation in a random sequence, only the newest set of keys can sign for the account.
     #[test]
-    fn only_the_newest_keys_sign(steps in proptest::collection::vec((1..5_u8, any::<u8>()), 1..4)) {
+    fn only_newest_keys_can_sign(steps in proptest::collection::vec((1..5_u8, any::<u8>()), 1..4)) {
         let mut world = World::new();
         let (mut present, mut needed) = (vec![alice()], 1_usize);
         for (round, (count, threshold)) in (0_u8..).zip(steps) {
@@ -43,11 +43,11 @@ proptest! {
             let old: Vec<&SecretKey> = present.iter().take(needed).collect();
             let outcome = world.run(1, vec![rotate(&world, &old, &policy)]).1.outcomes.remove(0);
             prop_assert!(outcome.is_executed(), "{:?}", outcome);
-            // The old ones are strangers now, alone and beside enough new ones.
-            assert!(matches!(void(&world, pay(&world, &old)), Rejection::StrangerKey { .. }));
+            // The old keys are rejected, both alone and together with enough new keys.
+            assert!(matches!(void(&world, pay(&world, &old)), Rejection::UnauthorisedKey { .. }));
             let enough: Vec<&SecretKey> = next.iter().take(usize::from(threshold)).collect();
             let both: Vec<&SecretKey> = enough.iter().copied().chain(old.iter().copied().take(1)).collect();
-            assert!(matches!(void(&world, pay(&world, &both)), Rejection::StrangerKey { .. }));
+            assert!(matches!(void(&world, pay(&world, &both)), Rejection::UnauthorisedKey { .. }));
             if threshold > 1 {
                 let few = &enough[..enough.len() - 1];
                 assert!(matches!(void(&world, pay(&world, few)), Rejection::BelowThreshold { .. }));
@@ -61,7 +61,7 @@ proptest! {
 }
 
 #[test]
-fn the_old_key_is_a_stranger_within_the_same_block() {
+fn rotation_takes_effect_within_same_block() {
     let world = World::new();
     let policy = KeyPolicy::single(key(9).public());
     let first = rotate(&world, &[&alice()], &policy);
@@ -71,13 +71,16 @@ fn the_old_key_is_a_stranger_within_the_same_block() {
         tx.sign(&[signer])
     };
     let stale = world.try_run(1, vec![first.clone(), later(&alice())]);
-    assert!(matches!(stale, Err(BlockError::VoidTransaction { index: 1, rejection: Rejection::StrangerKey { .. } })));
+    assert!(matches!(
+        stale,
+        Err(BlockError::VoidTransaction { index: 1, rejection: Rejection::UnauthorisedKey { .. } })
+    ));
     let (_, fresh) = world.try_run(1, vec![first, later(&key(9))]).unwrap();
     assert!(fresh.outcomes.iter().all(mesh30k_ledger::outcome::Outcome::is_executed));
 }
 
 #[test]
-fn receipts_of_rotated_keys_are_refused_and_of_new_ones_paid() {
+fn receipts_must_use_rotated_keys() {
     let mut world = mesh(World::new());
     let escrow = open(&mut world, 4, 60_000);
     let release = |receipt| Operation::EscrowRelease(EscrowRelease { escrow, receipt });
@@ -86,13 +89,13 @@ fn receipts_of_rotated_keys_are_refused_and_of_new_ones_paid() {
     let (host, agent) = (key(90), key(91));
     assert!(world.one(&key(1), Operation::RotateKey(RotateKey::Host(host.public()))).is_executed());
     let refused = world.one(&alice(), release(receipt(&world, report(1))));
-    assert_eq!(refused.rejection(), Some(&Rejection::ReceiptSignature("host".into())));
+    assert_eq!(refused.rejection(), Some(&Rejection::BadHostSignature));
     let by_host = report(1).sign(&world.context, &host, &agent_key(0));
     assert!(world.one(&alice(), release(by_host)).is_executed());
 
     let op = RotateKey::Agent { agent: AgentId(1), key: agent.public() };
     assert!(world.one(&key(1), Operation::RotateKey(op)).is_executed());
     let refused = world.one(&alice(), release(report(2).sign(&world.context, &host, &agent_key(0))));
-    assert_eq!(refused.rejection(), Some(&Rejection::ReceiptSignature("agent".into())));
+    assert_eq!(refused.rejection(), Some(&Rejection::BadAgentSignature));
     assert!(world.one(&alice(), release(report(2).sign(&world.context, &host, &agent))).is_executed());
 }

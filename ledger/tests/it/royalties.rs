@@ -1,4 +1,4 @@
-//! Royalties of content that works in tasks, the impact of what is used, and what impact brings.
+//! Royalties for content used in tasks, impact scores, and the impact bonus.
 
 use crate::common::tasks::{PART, mesh, open, receipt, report};
 use crate::common::{World, alice, bob, id_of, key};
@@ -15,7 +15,8 @@ use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{Capabilities, EscrowId, Hash, PERIOD_MS, Uftns};
 use proptest::prelude::*;
 
-/// Bob's module, a fifth of what it earns for key 3's data, a tenth of each part's base for it.
+/// Returns a ledger with Bob's module. The module earns 10 % of each part's base price. It passes 20 % of that to its
+/// parent, a data set owned by key 3.
 fn world() -> World {
     let mut world = mesh(World::new());
     let content = |name: &[u8], who: &SecretKey, parents, price, royalty_ppm| {
@@ -46,18 +47,18 @@ fn collect(world: &mut World, name: &[u8]) -> Outcome {
 }
 
 #[test]
-fn a_receipt_pays_the_module_and_collecting_pays_its_provenance() {
+fn royalties_accrue_and_are_collected_with_parents() {
     let mut world = world();
     let escrow = open(&mut world, 3, 600_000);
     for part in 0..2 {
         pay(&mut world, &alice(), escrow, part);
     }
     let third = pay(&mut world, &alice(), escrow, 2);
-    // Five units of a thousand, less what ten units before take off; a tenth of it.
+    // The base is 5 units at 1,000, less the volume discount for the 10 earlier units. The royalty is 10 % of it.
     assert_eq!((third.base, third.royalty), (Uftns(4_999), Uftns(499)));
     assert_eq!(third.total.0, third.base.0 + third.carbon.0 + 499 - third.discount.0 - third.green.0);
     let totals = query::totals(&world.state).unwrap();
-    assert_eq!(totals.escrows, Uftns(1_499), "set aside until somebody collects it");
+    assert_eq!(totals.escrows, Uftns(1_499), "royalties stay in escrow until collected");
     let module = record(&world, b"module");
     assert_eq!((module.uses, module.earned, module.earned_uses), (3, Uftns(1_499), 3));
 
@@ -75,17 +76,17 @@ fn a_receipt_pays_the_module_and_collecting_pays_its_provenance() {
     assert_eq!(query::totals(&world.state).unwrap().escrows, Uftns::ZERO);
     assert_eq!(record(&world, b"data").cited, 3, "one citation a use, not a collection");
     assert!(matches!(collect(&mut world, b"module").rejection(), Some(Rejection::AlreadyDone(_))));
-    // Whoever paid for its work may rate it.
+    // An account that paid a royalty may rate the module.
     world.must(&alice(), Operation::RateContent(RateContent { content: Hash::of(b"module"), stars: 5 }));
 }
 
 #[test]
-fn ratings_move_a_royalty_and_a_reserve_that_is_too_small_is_refused() {
+fn ratings_scale_royalty_and_reserve_covers_it() {
     let mut world = world();
     let escrow = open(&mut world, 2, 600_000);
     pay(&mut world, &alice(), escrow, 0);
     world.must(&alice(), Operation::RateContent(RateContent { content: Hash::of(b"module"), stars: 5 }));
-    // (5 + 24 + 9) / 9 quarters: 1.0555.. of a tenth.
+    // The quality factor is (5 + 24 + 9) / 9 / 4 = 1.0555, applied to the 10 % royalty.
     assert_eq!(pay(&mut world, &alice(), escrow, 1).royalty, Uftns(527));
     let op = EscrowOpen {
         task: Hash::of(b"task"),
@@ -96,13 +97,14 @@ fn ratings_move_a_royalty_and_a_reserve_that_is_too_small_is_refused() {
         reserve_per_part: Uftns::ZERO,
         release_deadline: world.now().plus_ms(60_000),
     };
-    // A fifth as premium, a tenth and a half of it as royalty, and five units' carbon; Bob is in no list.
+    // The reserve must cover a 20 % premium (Bob is not on the access list), a royalty of up to 15 %, and the estimated
+    // carbon of 5 units.
     let open = |reserve| EscrowOpen { amount_per_part: Uftns(5_000), reserve_per_part: Uftns(reserve), ..op.clone() };
     let (needed, reserved) = (Uftns(1_000 + 750 + 25), Uftns(1_774));
     let short = world.one(&bob(), Operation::EscrowOpen(open(1_774)));
     assert_eq!(short.rejection(), Some(&Rejection::ReserveShort { needed, reserved }));
     let (tight, _) = world.must(&bob(), Operation::EscrowOpen(open(1_775)));
-    // The part emitted more than was reckoned with: its 7,125 ug are not to be had for less.
+    // The part emitted more than estimated, so this reserve cannot pay for its 7,125 ug.
     let receipt = receipt(&world, report(0));
     let release = |escrow| Operation::EscrowRelease(EscrowRelease { escrow, receipt });
     let short = world.one(&bob(), release(tight));
@@ -115,7 +117,7 @@ fn ratings_move_a_royalty_and_a_reserve_that_is_too_small_is_refused() {
 }
 
 #[test]
-fn impact_counts_others_uses_and_pays_an_owner_on_top() {
+fn impact_from_other_users_earns_bonus() {
     let mut world = world();
     let buy = |world: &mut World, who: &SecretKey| {
         world.must(who, Operation::BuyUse(BuyUse { content: Hash::of(b"module"), max_price: Uftns(10) }));
@@ -133,7 +135,7 @@ fn impact_counts_others_uses_and_pays_an_owner_on_top() {
         world.must(&key(3), Operation::AttestContribution(AttestContribution { evidence }));
         query::contribution(&world.state, &evidence).unwrap().unwrap().paid
     };
-    // A fifth of a quarter at 25 of 125.
+    // The bonus is 25 % x 25 / 125 = 5 %.
     assert_eq!(claim(&mut world, &bob(), b"module"), Uftns(1_050));
     assert_eq!(claim(&mut world, &bob(), b"else"), Uftns(1_000));
     assert_eq!(claim(&mut world, &bob(), b"data"), Uftns(1_000), "it is not Bob's");
@@ -143,10 +145,10 @@ fn impact_counts_others_uses_and_pays_an_owner_on_top() {
 }
 
 #[test]
-fn citations_count_but_not_by_whoever_cites_oneself() {
+fn self_citations_add_no_impact() {
     let mut world = world();
     let impact = |world: &World, name| record(world, name).impact;
-    // Bob's own use, and one by the owner of what it was made from: nobody cites anybody else.
+    // Purchases by Bob or by the parent data set's owner are self-citations and add no citation impact.
     for (who, cited, module_uses) in [(bob(), 1, 0), (key(3), 2, 1)] {
         world.must(&who, Operation::BuyUse(BuyUse { content: Hash::of(b"module"), max_price: Uftns(10) }));
         assert_eq!((record(&world, b"data").cited, impact(&world, b"data").citations), (cited, 0));
@@ -154,7 +156,8 @@ fn citations_count_but_not_by_whoever_cites_oneself() {
     }
     world.must(&alice(), Operation::BuyUse(BuyUse { content: Hash::of(b"module"), max_price: Uftns(10) }));
     assert_eq!((record(&world, b"data").cited, impact(&world, b"data").citations), (3, IMPACT_OF_USE));
-    // In tasks: two parts of Bob's own, one of Alice's; counted when they are collected.
+    // Repeat with tasks: Bob pays for two parts and Alice for one. Citations are counted when the royalties are
+    // collected.
     let own = EscrowOpen {
         task: Hash::of(b"task"),
         module: Hash::of(b"module"),
@@ -175,12 +178,12 @@ fn citations_count_but_not_by_whoever_cites_oneself() {
     let (data, module) = (record(&world, b"data"), record(&world, b"module"));
     assert_eq!((data.cited, data.impact.citations), (6, 2 * IMPACT_OF_USE));
     assert_eq!((data.impact.uses, data.impact.downloads), (0, 0), "it was never used itself");
-    // Key 3's, Alice's, and Alice's part.
+    // Three uses count: the purchases by key 3 and Alice, and Alice's part.
     assert_eq!((module.uses, module.impact.uses, module.earned_by_others), (6, 3 * IMPACT_OF_USE, 0));
 }
 
 #[test]
-fn what_a_machine_cost_is_declared_by_its_node_and_replaced() {
+fn hardware_declaration_replaces_previous_one() {
     let mut world = World::new();
     let declare = |embodied_g| Operation::DeclareHardware(DeclareHardware { embodied_g, lifespan_h: 35_040, slots: 8 });
     world.must(&key(2), declare(1));
@@ -188,14 +191,15 @@ fn what_a_machine_cost_is_declared_by_its_node_and_replaced() {
     let node = query::node_of_account(&world.state, &id_of(&key(2))).unwrap().unwrap();
     let found = query::hardware(&world.state, node).unwrap();
     assert_eq!(found, Some(HardwareRecord { embodied_g: 1_200_000, lifespan_h: 35_040, slots: 8 }));
-    // 1.2 t over four years is 34.2 g an hour; an eighth of it for an hour of one slot.
+    // 1.2 t over four years is 34.2 g per hour. The hardware can run 8 parts at once, so one part accounts for an
+    // eighth of that.
     assert_eq!(found.unwrap().embodied_ug(3_600_000_000), 4_280_822);
     assert_eq!(query::hardware(&world.state, mesh30k_ledger::types::NodeId(1)).unwrap(), None);
 }
 
 proptest! {
     #[test]
-    fn impact_only_falls_with_time_and_ends(scores: [u64; 3], period in 0..1_000_000_u64, ages in 0..3_000_u64, more in 0..3_000_u64) {
+    fn impact_decays_to_zero(scores: [u64; 3], period in 0..1_000_000_u64, ages in 0..3_000_u64, more in 0..3_000_u64) {
         let [uses, downloads, citations] = scores;
         let impact = Impact { uses, downloads, citations, period };
         let score = impact.score();
@@ -213,14 +217,14 @@ proptest! {
     }
 
     #[test]
-    fn a_bonus_grows_with_impact_and_never_reaches_its_highest(score: u64, more: u64, highest in 1..=1_000_000_u64) {
+    fn bonus_grows_with_impact_below_maximum(score: u64, more: u64, highest in 1..=1_000_000_u64) {
         let of = |score| Impact { uses: score, ..Impact::default() }.share_of(highest);
         prop_assert!(of(score) < highest && of(score) <= of(score.saturating_add(more)));
         prop_assert_eq!((of(0), of(IMPACT_HALF)), (0, highest / 2));
     }
 
     #[test]
-    fn quality_is_between_a_half_and_one_and_a_half(stars in proptest::collection::vec(1..=5_u64, 0..200)) {
+    fn quality_factor_is_bounded_and_monotonic(stars in proptest::collection::vec(1..=5_u64, 0..200)) {
         let (sum, ratings) = (stars.iter().sum::<u64>(), stars.len() as u64);
         let quality = quality_ppm(sum, ratings);
         prop_assert!((500_000..=1_500_000).contains(&quality));
@@ -229,11 +233,11 @@ proptest! {
     }
 
     #[test]
-    fn longer_work_has_more_of_a_machine(embodied_g in 1..=MAX_EMBODIED_G, lifespan_h in 1..=MAX_LIFESPAN_H, slots in 1..=MAX_SLOTS, wall_us: u64, more: u64) {
+    fn embodied_carbon_grows_with_run_time(embodied_g in 1..=MAX_EMBODIED_G, lifespan_h in 1..=MAX_LIFESPAN_H, slots in 1..=MAX_SLOTS, wall_us: u64, more: u64) {
         let machine = HardwareRecord { embodied_g, lifespan_h, slots };
         prop_assert!(machine.embodied_ug(wall_us) <= machine.embodied_ug(wall_us.saturating_add(more)));
         prop_assert_eq!(machine.embodied_ug(0), 0);
-        // Its whole life in all slots, less than one microgram a slot too much.
+        // Over the full lifespan, all slots add up to the total, plus less than 1 ug of rounding per slot.
         let life_us = u64::from(lifespan_h) * 3_600_000_000;
         let all = u128::from(machine.embodied_ug(life_us)) * u128::from(slots);
         let whole = u128::from(embodied_g) * 1_000_000;

@@ -1,4 +1,4 @@
-//! Scheduled transfers: set aside at once, paid at their times, called off by their owner alone.
+//! Scheduled transfers: funds are reserved up front and paid when due, and only the owner can cancel.
 
 use crate::common::{World, alice, bob, id_of, operator};
 use mesh30k_ledger::operation::{Effect, Freeze, Operation, Schedule, Scheduled, Unschedule};
@@ -21,7 +21,7 @@ fn set(world: &mut World, schedule: Schedule) -> Hash {
 }
 
 #[test]
-fn payments_are_made_at_their_times_and_the_rest_comes_back() {
+fn schedule_pays_when_due_and_refunds_on_cancel() {
     let mut world = World::new();
     let (payer, payee) = (world.balance(&id_of(&alice())), world.balance(&id_of(&bob())));
     let schedule = plan(&world, 3, 5_000, 60_000);
@@ -42,11 +42,11 @@ fn payments_are_made_at_their_times_and_the_rest_comes_back() {
     assert!(world.run(120_000, vec![]).1.due.is_empty());
     assert_eq!(query::schedule(&world.state, &id).unwrap(), None);
     let again = world.one(&alice(), Operation::Unschedule(Unschedule { schedule: id }));
-    assert!(matches!(again.rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(again.rejection(), Some(Rejection::Unknown(_))));
 }
 
 #[test]
-fn a_freeze_delays_payments_and_none_is_lost() {
+fn freeze_delays_payments_without_losing_any() {
     let mut world = World::new();
     let payee = world.balance(&id_of(&bob()));
     let schedule = plan(&world, 2, 1_000, 60_000);
@@ -55,7 +55,7 @@ fn a_freeze_delays_payments_and_none_is_lost() {
     world.one(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
     world.run(70_000, vec![]);
     assert_eq!(world.balance(&id_of(&bob())), payee);
-    // The freeze ends; both are overdue and follow each other.
+    // The freeze ends. Both payments are overdue and are made one after the other.
     for _ in 0..4 {
         world.run(40_000, vec![]);
     }
@@ -63,15 +63,15 @@ fn a_freeze_delays_payments_and_none_is_lost() {
 }
 
 #[test]
-fn plans_that_cannot_be_kept_are_refused() {
+fn rejects_invalid_schedules() {
     let mut world = World::new();
     type Change = fn(&mut Schedule);
     let cases: [(&str, Change); 11] = [
-        ("OutOfBounds { field: \"memo", |s| s.memo = "m".repeat(129)),
-        ("OutOfBounds { field: \"times", |s| s.times = 0),
-        ("OutOfBounds { field: \"times", |s| s.times = 1_001),
-        ("OutOfBounds { field: \"every_ms", |s| s.every_ms = 59_999),
-        ("OutOfBounds { field: \"every_ms", |s| s.every_ms = u64::MAX),
+        ("OutOfBounds { field: Memo", |s| s.memo = "m".repeat(129)),
+        ("OutOfBounds { field: Payments", |s| s.times = 0),
+        ("OutOfBounds { field: Payments", |s| s.times = 1_001),
+        ("OutOfBounds { field: Interval", |s| s.every_ms = 59_999),
+        ("OutOfBounds { field: Interval", |s| s.every_ms = u64::MAX),
         ("ZeroAmount", |s| s.amount = Uftns::ZERO),
         ("SelfReference", |s| s.to = id_of(&alice())),
         ("DeadlinePassed", |s| s.first_at = TimeMs(0)),
@@ -91,7 +91,7 @@ fn plans_that_cannot_be_kept_are_refused() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     #[test]
-    fn whatever_the_pace_of_blocks_every_payment_is_made_once(
+    fn payments_happen_once_at_any_block_rate(
         times in 1..6_u32, every_ms in 60_000..90_000_u64, steps in proptest::collection::vec(1..200_000_u64, 1..40)
     ) {
         let mut world = World::new();
@@ -102,7 +102,7 @@ proptest! {
         set(&mut world, schedule);
         for step in steps {
             world.run(step, vec![]);
-            // So many times have come by now; a block makes at most one payment of a schedule.
+            // The number of payments due so far. A block makes at most one payment per schedule.
             let due = world.now().0.checked_sub(first.0).map_or(0, |past| past / every_ms + 1).min(u64::from(times));
             let paid = (world.balance(&id_of(&bob())) - payee) / 1_000;
             prop_assert!(paid <= due);

@@ -1,4 +1,5 @@
-//! Who validates changes by vote, one seat at a time, between two blocks; what certifies a block is the set its parent named.
+//! Validator-set changes. A vote adds or removes one validator at a time, and the change applies between two blocks.
+//! Each block is certified by the set named in its parent's header.
 
 use crate::common::{World, alice, genesis, id_of, key, node_registration, operator, register};
 use mesh30k_ledger::authority::Authority;
@@ -11,7 +12,6 @@ use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::features::validators::{MAX_SEATS, ends_epoch};
 use mesh30k_ledger::finality::{Header, ValidatorSet};
 use mesh30k_ledger::finality_proof::FinalityProof;
-use mesh30k_ledger::handover::{Handover, HandoverError, VotedHandover};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Bond, ChangeAddresses, Effect, Operation, Propose, Proposed, Transfer, Vote};
 use mesh30k_ledger::outcome::Outcome;
@@ -19,6 +19,7 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::restart::restart;
 use mesh30k_ledger::types::{Epoch, Hash, NodeId, ProposalId, Round, Uftns};
+use mesh30k_ledger::validator_set_change::{ValidatorSetChange, ValidatorSetChangeError, VotedSetChange};
 use proptest::prelude::*;
 
 const VOTING_MS: u64 = 5_000;
@@ -30,12 +31,12 @@ fn world() -> World {
     World::of(genesis)
 }
 
-/// Node `n` registers and bonds enough for a seat.
+/// Registers node `n` and bonds enough stake for a validator seat.
 pub fn candidate(world: &mut World, n: u8) {
     let amount = Uftns::ftns(200);
     world.must(&alice(), Operation::Transfer(Transfer { to: id_of(&key(n)), amount, memo: String::new() }));
     assert!(world.sponsored(&key(n), register(Some(node_registration(n)), vec![]), 1).is_executed());
-    world.must(&key(n), Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns::ftns(100) }));
+    world.must(&key(n), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
 }
 
 pub fn seat(node: u64, by: Option<&SecretKey>) -> ProposalKind {
@@ -51,7 +52,7 @@ fn voted(world: &mut World, kind: ProposalKind) -> ProposalId {
     proposal
 }
 
-/// Votes, waits, and stops at the block in which the vote is carried out.
+/// Proposes and votes for `kind`, then advances to the block that executes it. Returns the proposal's status.
 pub fn passed(world: &mut World, kind: ProposalKind) -> ProposalStatus {
     let proposal = voted(world, kind);
     world.run(VOTING_MS, vec![]);
@@ -76,14 +77,14 @@ fn signed(world: &World, header: Header, by: u8) -> Block {
 }
 
 #[test]
-fn a_seat_is_given_between_two_blocks() {
+fn seat_takes_effect_at_epoch_boundary() {
     let mut world = world();
     candidate(&mut world, 5);
     let before = set(&world).1;
     assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Executed);
     assert_eq!(set(&world), (Epoch(0), before.clone()), "the block that carried it out belongs to the old set");
 
-    // The last block of the epoch names the new set; one that names its own is none.
+    // The last block of the epoch must name the new set. A block that names the old set is invalid.
     let own = Header { next_validators_hash: before.hash(), ..world.header(10) };
     let refused = execute(&world.state, &signed(&world, own, 51)).unwrap_err();
     assert!(matches!(refused, BlockError::WrongValidators { .. }), "{refused:?}");
@@ -102,7 +103,7 @@ fn a_seat_is_given_between_two_blocks() {
     assert_eq!(now.get(NodeId(5)).unwrap().account, id_of(&key(5)));
     assert_eq!(query::validators_of(&world.state, Epoch(0)).unwrap(), Some(before));
 
-    // The next block is of the new epoch, and the new validator may make it.
+    // The next block belongs to the new epoch, and the new validator may propose it.
     let old = Header { epoch: Epoch(0), ..world.header(10) };
     let refused = execute(&world.state, &signed(&world, old, 51)).unwrap_err();
     assert_eq!(refused, BlockError::WrongEpoch { found: Epoch(0), expected: Epoch(1) });
@@ -111,58 +112,59 @@ fn a_seat_is_given_between_two_blocks() {
     assert!(!ends_epoch(&execution.changes));
 }
 
-/// A light client follows the change with nothing but the genesis: the old set's certificate names the new set.
+/// A light client can follow the change from the genesis alone, because the old set certifies the header that names the
+/// new set.
 #[test]
-fn the_change_is_proven_by_the_last_block_of_the_epoch() {
+fn last_block_of_epoch_proves_change() {
     let mut world = world();
     candidate(&mut world, 5);
     assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Executed);
     let (last, executed) = world.run(10, vec![]);
     let validators = set(&world).1;
     let voted =
-        VotedHandover { header: last.header, certificate: world.certify_by(&[1, 2, 3], &last, &executed), validators };
+        VotedSetChange { header: last.header, certificate: world.certify_by(&[1, 2, 3], &last, &executed), validators };
     let (next, executed) = world.run(10, vec![]);
-    // Four of five; three are enough of the old set only.
-    let proof = |voters: &[u8], voted: &VotedHandover| FinalityProof {
+    // The new set needs four of five votes. Three were a quorum only in the old set.
+    let proof = |voters: &[u8], voted: &VotedSetChange| FinalityProof {
         header: next.header,
         commitment: executed.commitment,
         certificate: world.certify_by(voters, &next, &executed),
-        handovers: vec![Handover::Voted(voted.clone())],
+        validator_set_changes: vec![ValidatorSetChange::Voted(voted.clone())],
     };
     assert_eq!(proof(&[1, 2, 3, 4], &voted).verify(&world.genesis), Ok(()));
     assert!(proof(&[1, 2, 3], &voted).verify(&world.genesis).is_err());
 
-    let refused = |change: &dyn Fn(&mut VotedHandover)| {
+    let refused = |change: &dyn Fn(&mut VotedSetChange)| {
         let mut changed = voted.clone();
         change(&mut changed);
-        Authority::of(&world.genesis).pass(&Handover::Voted(changed)).unwrap_err()
+        Authority::of(&world.genesis).pass(&ValidatorSetChange::Voted(changed)).unwrap_err()
     };
     let (height, old) = (last.header.height, world.genesis.validators.clone());
-    assert_eq!(refused(&|voted| voted.validators = old.clone()), HandoverError::Validators);
-    assert_eq!(refused(&|voted| voted.validators.0.truncate(3)), HandoverError::NotNamed(height));
-    assert_eq!(refused(&|voted| voted.header = next.header), HandoverError::NotNamed(next.header.height));
+    assert_eq!(refused(&|voted| voted.validators = old.clone()), ValidatorSetChangeError::Validators);
+    assert_eq!(refused(&|voted| voted.validators.0.truncate(3)), ValidatorSetChangeError::NotNamed(height));
+    assert_eq!(refused(&|voted| voted.header = next.header), ValidatorSetChangeError::NotNamed(next.header.height));
     let few = world.certify_by(&[1, 2], &last, &executed);
-    assert_eq!(refused(&|voted| voted.certificate.signatures.truncate(2)), HandoverError::Base(height));
-    assert_eq!(refused(&|voted| voted.certificate = few.clone()), HandoverError::Base(height));
-    // Once, and nothing of the old set counts after it.
+    assert_eq!(refused(&|voted| voted.certificate.signatures.truncate(2)), ValidatorSetChangeError::Base(height));
+    assert_eq!(refused(&|voted| voted.certificate = few.clone()), ValidatorSetChangeError::Base(height));
+    // A change applies only once, and certificates of the old set are rejected after it.
     let mut authority = Authority::of(&world.genesis);
-    authority.pass(&Handover::Voted(voted.clone())).unwrap();
+    authority.pass(&ValidatorSetChange::Voted(voted.clone())).unwrap();
     assert_eq!(authority.place(), (Epoch(1), Round(0)));
-    assert!(authority.pass(&Handover::Voted(voted.clone())).is_err());
+    assert!(authority.pass(&ValidatorSetChange::Voted(voted.clone())).is_err());
     assert!(authority.check(&voted.certificate).is_err());
 }
 
 #[test]
-fn a_seat_needs_a_bonded_node_a_free_key_and_leaves_four() {
+fn invalid_seat_changes_fail() {
     let mut world = world();
     assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Failed, "no such node");
     assert_eq!(passed(&mut world, seat(9, None)), ProposalStatus::Failed, "it has no seat");
     assert_eq!(passed(&mut world, seat(4, None)), ProposalStatus::Failed, "three would be left");
-    world.must(&key(4), Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns::ftns(100) }));
+    world.must(&key(4), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
     assert_eq!(passed(&mut world, seat(4, Some(&key(51)))), ProposalStatus::Failed, "the key of node 1");
     assert_eq!(passed(&mut world, seat(3, Some(&key(60)))), ProposalStatus::Failed, "no bond");
     assert_eq!(set(&world).0, Epoch(0));
-    // A new key for a seat that is held already.
+    // Replace an existing validator's key.
     assert_eq!(passed(&mut world, seat(4, Some(&key(60)))), ProposalStatus::Executed);
     world.run(10, vec![]);
     let (epoch, now) = set(&world);
@@ -170,7 +172,7 @@ fn a_seat_needs_a_bonded_node_a_free_key_and_leaves_four() {
 }
 
 #[test]
-fn two_changes_that_fall_due_together_take_an_epoch_each() {
+fn simultaneous_changes_take_one_epoch_each() {
     let mut world = world();
     candidate(&mut world, 5);
     candidate(&mut world, 6);
@@ -190,7 +192,7 @@ fn two_changes_that_fall_due_together_take_an_epoch_each() {
 }
 
 #[test]
-fn the_operators_order_overtakes_a_change_under_way() {
+fn operator_restart_overrides_pending_change() {
     let mut world = world();
     candidate(&mut world, 5);
     assert_eq!(passed(&mut world, seat(5, Some(&key(55)))), ProposalStatus::Executed);
@@ -206,7 +208,7 @@ fn the_operators_order_overtakes_a_change_under_way() {
 }
 
 #[test]
-fn a_set_has_at_most_twenty_one_seats() {
+fn validator_set_is_capped_at_twenty_one() {
     let mut world = world();
     for n in 5..=22_u8 {
         world.must(
@@ -218,7 +220,7 @@ fn a_set_has_at_most_twenty_one_seats() {
             Operation::Transfer(Transfer { to: id_of(&key(n)), amount: Uftns::ftns(101), memo: String::new() }),
         );
         assert!(world.sponsored(&key(n), register(Some(node_registration(n)), vec![]), 1).is_executed());
-        world.must(&key(n), Operation::Bond(Bond { duty: StakeRole::Validator, amount: Uftns::ftns(100) }));
+        world.must(&key(n), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
         let wanted = if usize::from(n) <= MAX_SEATS { ProposalStatus::Executed } else { ProposalStatus::Failed };
         assert_eq!(passed(&mut world, seat(n.into(), Some(&SecretKey::from_seed(Hash::of(&[n]).0)))), wanted);
         world.run(10, vec![]);
@@ -227,9 +229,9 @@ fn a_set_has_at_most_twenty_one_seats() {
 }
 
 proptest! {
-    /// Two thirds of yes, no and veto; abstentions count for the quorum only.
+    /// The majority is two thirds of the yes, no and veto votes. Abstentions count only towards the quorum.
     #[test]
-    fn a_seat_takes_two_thirds(yes in 0..1_000_u64, no in 0..1_000_u64, abstain in 0..1_000_u64) {
+    fn seat_change_needs_two_thirds_majority(yes in 0..1_000_u64, no in 0..1_000_u64, abstain in 0..1_000_u64) {
         let tally = Tally { owned: [yes, no, abstain, 0], capped: [0; 4], voters: 3 };
         let (status, _) = verdict(&tally, Uftns(1), 0, Majority::TwoThirds);
         let passes = yes > 0 && 3 * yes >= 2 * (yes + no);
@@ -240,7 +242,7 @@ proptest! {
 }
 
 #[test]
-fn a_node_that_no_validator_could_dial_gets_no_seat() {
+fn unreachable_node_gets_no_seat() {
     let mut world = world();
     candidate(&mut world, 5);
     let moved = || Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["/ip4/192.0.2.5/tcp/7430".into()] });

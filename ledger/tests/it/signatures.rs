@@ -1,9 +1,10 @@
-//! Signatures that implementations disagree about: here one verdict, alone, in a batch, at the door and in a block.
+//! Ed25519 edge cases on which implementations disagree. Single, batch, mempool and block verification must all give
+//! the same result (ZIP-215).
 
 use crate::common::{self, World, alice, bob, id_of, key};
 use curve25519_dalek::constants::EIGHT_TORSION;
 use mesh30k_ledger::execute::{BlockError, SignatureOracle as _, Zip215, check, execute, invalid_signatures};
-use mesh30k_ledger::key_points::KeyPoints;
+use mesh30k_ledger::key_points::KeyPointCache;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, Signature, verify, verify_batch};
 use mesh30k_ledger::operation::{Operation, Transfer};
@@ -15,7 +16,7 @@ use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// The order of the group, lowest byte first.
+/// The group order, little-endian.
 const ORDER: [u8; 32] = [
     0xed, 0xd3, 0xf5, 0x5c, 0x1a, 0x63, 0x12, 0x58, 0xd6, 0x9c, 0xf7, 0xa2, 0xde, 0xf9, 0xde, 0x14, 0, 0, 0, 0, 0, 0,
     0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
@@ -25,8 +26,9 @@ fn unhex(text: &str) -> [u8; 32] {
     hex::decode(text).unwrap().try_into().unwrap()
 }
 
-/// All encodings of points of small order: the eight points, and six ways to write four of them that are not canonical (a sign on an x
-/// of 0, or a y of p and p + 1 in the place of 0 and 1). As in "Taming the many EdDSAs" and the tests of ZIP-215.
+/// Returns all encodings of small-order points: the eight canonical ones, and six non-canonical encodings of four of
+/// them (a sign bit with x = 0, or y = p and p + 1 instead of 0 and 1). Source: "Taming the many EdDSAs" and the
+/// ZIP-215 tests.
 fn small_order() -> Vec<[u8; 32]> {
     let mut encodings: Vec<[u8; 32]> = [
         "0100000000000000000000000000000000000000000000000000000000000000",
@@ -50,7 +52,7 @@ fn small_order() -> Vec<[u8; 32]> {
     encodings
 }
 
-/// `R` and `s` as a signature.
+/// Builds a signature from `R` and `s`.
 fn signature(r: &[u8; 32], s: [u8; 32]) -> Signature {
     let mut bytes = [0; 64];
     bytes[..32].copy_from_slice(r);
@@ -58,8 +60,8 @@ fn signature(r: &[u8; 32], s: [u8; 32]) -> Signature {
     Signature(bytes)
 }
 
-/// One verdict for this signature, by every way there is to ask.
-fn one_verdict(key: PublicKey, message: &Hash, signature: Signature, remembered: &KeyPoints) -> bool {
+/// Asserts that all verification paths agree on this signature, and returns whether it is valid.
+fn verify_all_ways(key: PublicKey, message: &Hash, signature: Signature, remembered: &KeyPointCache) -> bool {
     let alone = verify(&key, message.as_bytes(), &signature);
     let item = (key, message.as_bytes().as_slice(), signature);
     let honest = (alice().public(), b"hello".as_slice(), alice().sign(b"hello"));
@@ -73,23 +75,23 @@ fn one_verdict(key: PublicKey, message: &Hash, signature: Signature, remembered:
 }
 
 #[test]
-fn all_196_cases_of_small_order_have_one_verdict() {
+fn small_order_cases_verify_consistently() {
     let encodings = small_order();
     let canonical: BTreeSet<[u8; 32]> = EIGHT_TORSION.iter().map(|point| point.compress().0).collect();
     assert_eq!(canonical, encodings[..8].iter().copied().collect(), "the first eight are the points themselves");
     assert_eq!(encodings.iter().collect::<BTreeSet<_>>().len(), 14);
-    let (message, remembered) = (Hash::of(b"odd"), KeyPoints::default());
+    let (message, remembered) = (Hash::of(b"odd"), KeyPointCache::default());
     let mut batch = Vec::new();
     for a in &encodings {
         assert!(PublicKey(*a).is_valid());
         for r in &encodings {
-            // s = 0 satisfies the equation with the cofactor whatever the message is; no other s does.
-            assert!(one_verdict(PublicKey(*a), &message, signature(r, [0; 32]), &remembered));
+            // s = 0 satisfies the cofactored equation for any message. No other s does.
+            assert!(verify_all_ways(PublicKey(*a), &message, signature(r, [0; 32]), &remembered));
             let mut one = [0; 32];
             one[0] = 1;
-            assert!(!one_verdict(PublicKey(*a), &message, signature(r, one), &remembered));
-            // The order itself stands for 0 and is not canonical.
-            assert!(!one_verdict(PublicKey(*a), &message, signature(r, ORDER), &remembered));
+            assert!(!verify_all_ways(PublicKey(*a), &message, signature(r, one), &remembered));
+            // The group order is a non-canonical encoding of 0.
+            assert!(!verify_all_ways(PublicKey(*a), &message, signature(r, ORDER), &remembered));
             batch.push((PublicKey(*a), message.as_bytes().as_slice(), signature(r, [0; 32])));
         }
     }
@@ -102,7 +104,7 @@ fn all_196_cases_of_small_order_have_one_verdict() {
     }
 }
 
-/// `s` plus the order, where it fits: the same number to whoever reduces it.
+/// Adds the group order to `s`, which gives a non-canonical encoding of the same scalar.
 fn malleated(genuine: &Signature) -> Signature {
     let (mut bytes, mut carry) = (genuine.0, 0_u16);
     for (byte, order) in bytes[32..].iter_mut().zip(ORDER) {
@@ -125,8 +127,9 @@ fn signed_by(tx: Transaction, key: PublicKey, signature: Signature) -> SignedTra
     SignedTransaction { tx, signatures, sponsor_signatures: Vec::new(), policy: None }
 }
 
-/// The verdict at the door (one by one) and in a block (all at once), which have to be the same.
-fn at_door_and_in_block(world: &World, signed: &SignedTransaction) -> bool {
+/// Asserts that mempool admission (single verification) and block execution (batch verification) agree. Returns whether
+/// the transaction is accepted.
+fn is_accepted_everywhere(world: &World, signed: &SignedTransaction) -> bool {
     let door = check(&world.state, world.now().plus_ms(1), signed, &Zip215).unwrap();
     let pool = invalid_signatures(&[signed], &Zip215);
     let block = world.block(1, vec![signed.clone()]);
@@ -147,41 +150,44 @@ fn at_door_and_in_block(world: &World, signed: &SignedTransaction) -> bool {
 }
 
 #[test]
-fn a_malleated_signature_is_refused_and_names_the_same_transaction() {
+fn malleated_signature_is_rejected_and_keeps_id() {
     let world = World::new();
     let genuine = pay(&world, id_of(&alice()), 7).sign(&[&alice()]);
-    assert!(at_door_and_in_block(&world, &genuine));
+    assert!(is_accepted_everywhere(&world, &genuine));
     let mut other = genuine.clone();
     other.signatures[0].signature = malleated(&genuine.signatures[0].signature);
     assert_ne!(other, genuine);
     assert_eq!(other.id(), genuine.id(), "signatures do not name a transaction");
     assert_ne!(other.leaf(), genuine.leaf(), "but a block is bound to them");
-    assert!(!at_door_and_in_block(&world, &other));
-    // Half of its signature from elsewhere, or none at all.
+    assert!(!is_accepted_everywhere(&world, &other));
+    // Try an all-zero signature, and one whose `R` is zeroed.
     for spoilt in [[0; 64], {
         let mut bytes = genuine.signatures[0].signature.0;
         bytes[..32].fill(0);
         bytes
     }] {
         other.signatures[0].signature = Signature(spoilt);
-        assert!(!at_door_and_in_block(&world, &other));
+        assert!(!is_accepted_everywhere(&world, &other));
     }
 }
 
 #[test]
-fn a_key_of_small_order_can_own_an_account_and_every_node_says_so() {
+fn small_order_key_can_own_account() {
     for (n, a) in small_order().into_iter().enumerate() {
         let mut world = World::new();
         let owner = KeyPolicy::single(PublicKey(a)).account();
         let fund = Operation::Transfer(Transfer { to: owner, amount: Uftns::ftns(1), memo: String::new() });
         assert!(world.one(&alice(), fund).is_executed());
         let r = small_order()[(n * 5) % 14];
-        assert!(at_door_and_in_block(&world, &signed_by(pay(&world, owner, 1), PublicKey(a), signature(&r, [0; 32]))));
-        assert!(!at_door_and_in_block(&world, &signed_by(pay(&world, owner, 1), PublicKey(a), signature(&r, ORDER))));
+        assert!(is_accepted_everywhere(
+            &world,
+            &signed_by(pay(&world, owner, 1), PublicKey(a), signature(&r, [0; 32]))
+        ));
+        assert!(!is_accepted_everywhere(&world, &signed_by(pay(&world, owner, 1), PublicKey(a), signature(&r, ORDER))));
     }
 }
 
-/// A thousand transactions of as many accounts; those at `bad` are signed by somebody else's hand.
+/// Returns 1,000 transactions from 1,000 accounts. Those at the indexes in `bad` have invalid signatures.
 fn thousand(bad: &[usize]) -> (World, Vec<SignedTransaction>) {
     let world = World::new();
     let transactions = (0..1_000).map(|n| {
@@ -197,7 +203,7 @@ fn thousand(bad: &[usize]) -> (World, Vec<SignedTransaction>) {
 }
 
 #[test]
-fn one_bad_signature_of_a_thousand_is_the_only_one_refused() {
+fn batch_isolates_single_bad_signature() {
     let (world, transactions) = thousand(&[617]);
     let all: Vec<&SignedTransaction> = transactions.iter().collect();
     let refused: Vec<usize> = invalid_signatures(&all, &Zip215)
@@ -212,7 +218,7 @@ fn one_bad_signature_of_a_thousand_is_the_only_one_refused() {
 }
 
 #[test]
-fn a_block_full_of_bad_signatures_names_the_first() {
+fn block_error_names_first_bad_signature() {
     let (world, transactions) = thousand(&(0..1_000).collect::<Vec<_>>());
     let named = transactions[0].signatures[0].key;
     let void = execute(&world.state, &world.block(1, transactions)).unwrap_err();
@@ -222,7 +228,7 @@ fn a_block_full_of_bad_signatures_names_the_first() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
-    fn halving_finds_what_one_by_one_finds(bad in prop::collection::btree_set(0_usize..60, 0..6), count in 1_usize..60) {
+    fn bisection_matches_sequential_verification(bad in prop::collection::btree_set(0_usize..60, 0..6), count in 1_usize..60) {
         let items: Vec<_> = (0..count)
             .map(|n| {
                 let message = Hash::of(&[n as u8]);
@@ -238,7 +244,8 @@ proptest! {
 
 #[test]
 fn single_and_batch_verification_agree_on_odd_keys() {
-    // The identity as key and as R with s = 0: valid for every message under ZIP-215, refused by stricter rules.
+    // Use the identity point as both the public key and R, with s = 0. ZIP-215 accepts this signature for every
+    // message, but stricter rules reject it.
     let mut identity = [0_u8; 32];
     identity[0] = 1;
     let mut signature = [0_u8; 64];
@@ -246,7 +253,7 @@ fn single_and_batch_verification_agree_on_odd_keys() {
     let odd = (PublicKey(identity), b"anything".as_slice(), Signature(signature));
     let good = (alice().public(), b"hello".as_slice(), alice().sign(b"hello"));
     let bad = (alice().public(), b"hallo".as_slice(), alice().sign(b"hello"));
-    let remembered = mesh30k_ledger::key_points::KeyPoints::default();
+    let remembered = mesh30k_ledger::key_points::KeyPointCache::default();
     for set in [vec![odd], vec![good], vec![bad], vec![odd, good], vec![good, bad], vec![]] {
         let each = set.iter().all(|(key, message, signature)| verify(key, message, signature));
         assert_eq!(verify_batch(&set), each);

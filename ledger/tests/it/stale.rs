@@ -1,5 +1,7 @@
-//! A disk that answers with an older record, or with another's: whoever carries out a block on it comes to another commitment than the
-//! honest, so that its vote counts for nothing and it halts; it never agrees by accident.
+//! Storage faults: a disk returns a stale or misdirected record.
+//!
+//! A validator that executes a block on such a state must never compute the same commitment as the healthy validators.
+//! Its vote then does not count, and the validator halts.
 
 use crate::common::{World, alice, bob, id_of, operator};
 use mesh30k_ledger::block::Block;
@@ -19,20 +21,20 @@ fn pay(world: &mut World) -> Block {
     world.block(10, vec![signed])
 }
 
-/// The state with one record replaced, its trees as they were.
+/// Returns the state with one record replaced and the Merkle trees unchanged.
 fn with(state: &MemoryState, key: Vec<u8>, value: Vec<u8>) -> MemoryState {
     let mut state = state.clone();
     state.apply(ChangeSet::from([(key, Some(value))]));
     state
 }
 
-/// What a block comes to on a state; nothing where it is not carried out at all.
+/// Returns the commitment of executing `block` on `state`, or `None` if execution fails.
 fn commitment(state: &MemoryState, block: &Block) -> Option<Hash> {
     execute(state, block).ok().map(|execution| execution.commitment.hash())
 }
 
 #[test]
-fn an_older_record_or_anothers_never_leads_to_the_honest_commitment() {
+fn stale_record_never_yields_honest_commitment() {
     let mut world = World::new();
     let genesis = world.state.clone();
     let block = pay(&mut world);
@@ -52,7 +54,7 @@ fn an_older_record_or_anothers_never_leads_to_the_honest_commitment() {
         assert_ne!(commitment(&state, &next), Some(honest), "{what}");
         invariants::check(&state).expect_err(what);
     }
-    // A record that nobody touches is noticed when it is touched, or by whoever looks at all of them.
+    // A corrupt record that the block does not touch is detected only on later access or by the full invariant check.
     let untouched = with(&world.state, key_of(other), read(&world.state, receiver));
     assert_eq!(commitment(&untouched, &next), Some(honest));
     invariants::check(&untouched).expect_err("an untouched record is another's");

@@ -1,4 +1,4 @@
-//! The genesis tables against figures known from elsewhere.
+//! Checks the genesis data tables against independently known values.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ fn region(text: &str) -> Region {
 }
 
 #[test]
-fn intensities_are_those_of_the_source() {
+fn intensities_match_source() {
     let regions = tables::regions().unwrap();
     assert_eq!(regions.intensities_mg_per_kwh.len(), 213);
     for (country, mg) in
@@ -24,7 +24,7 @@ fn intensities_are_those_of_the_source() {
 }
 
 #[test]
-fn the_lists_follow_their_rules() {
+fn country_lists_follow_their_rules() {
     let countries = tables::countries().unwrap();
     assert_eq!(countries.len(), 249);
     assert_eq!(countries.iter().filter(|country| country.least_developed).count(), 45);
@@ -54,7 +54,7 @@ fn the_lists_follow_their_rules() {
 }
 
 #[test]
-fn another_publisher_says_much_the_same_of_the_countries() {
+fn intensities_agree_with_second_source() {
     let rows = include_str!("../../odbl/data/zones.csv").lines().skip(1).map(|row| row.split(',').collect::<Vec<_>>());
     let zones: BTreeMap<&str, u64> = rows.map(|fields| (fields[0], fields[1].parse().unwrap())).collect();
     assert_eq!((zones.len(), zones["IN-WE"]), (352, 662_000));
@@ -65,6 +65,7 @@ fn another_publisher_says_much_the_same_of_the_countries() {
         .filter_map(|(country, mg)| (zones.get(country.as_str())? * 1_000).checked_div(*mg))
         .collect();
     ratios.sort_unstable();
-    // Production and consumption, two years apart, two publishers: the middle of a hundred countries must still agree.
+    // The sources differ (production versus consumption, two years apart, different publishers), but the median ratio
+    // over more than 100 countries must still be near 1.
     assert!(ratios.len() > 100 && (800..1_250).contains(&ratios[ratios.len() / 2]), "{ratios:?}");
 }

@@ -1,4 +1,4 @@
-//! The state trees against a naive model: every update from scratch.
+//! Checks the sparse Merkle trees against a naive model that recomputes the root after every update.
 
 use mesh30k_ledger::smt;
 use mesh30k_ledger::state::{ChangeSet, MemoryState, Overlay, StateRead};
@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The root by its definition: no nodes kept, no way shared with the code under test but the tags of the hashes.
+/// Computes the root from its definition. It stores no nodes and shares only the hash domain tags with the code under
+/// test.
 fn naive_root(model: &Model) -> Hash {
     let keyed = |tag: &[u8; 32], bytes: &[u8]| Hash(*blake3::keyed_hash(tag, bytes).as_bytes());
     let mut joined = Vec::from(5_u32.to_le_bytes());
@@ -41,12 +42,12 @@ fn naive_subtree(leaves: Vec<(Hash, Hash)>, depth: usize) -> Hash {
     }
 }
 
-/// The pages of a state as they are, and as they follow from its buckets.
+/// Returns the stored tree pages, for comparison with the pages rebuilt from the buckets.
 fn pages(state: &MemoryState) -> Model {
     state.entries().filter(|(key, _)| smt::is_page(key)).map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
 }
 
-fn made_anew(state: &MemoryState) -> Model {
+fn rebuilt_pages(state: &MemoryState) -> Model {
     let mut made = Model::new();
     smt::rebuild_pages(state, |key, page| assert!(made.insert(key, page).is_none(), "each once")).unwrap();
     made
@@ -59,7 +60,7 @@ fn steps() -> impl Strategy<Value = Vec<Vec<(u8, u8, Option<u8>)>>> {
 
 proptest! {
     #[test]
-    fn roots_nodes_and_proofs_agree_with_the_model(steps in steps()) {
+    fn roots_nodes_and_proofs_match_model(steps in steps()) {
         let (mut state, mut model) = (MemoryState::new(), Model::new());
         for step in steps {
             let mut changes = ChangeSet::new();
@@ -75,13 +76,13 @@ proptest! {
             prop_assert_eq!(root, naive_root(&model));
             state.apply(changes);
 
-            // The nodes kept are those of a tree built at once: nothing is left behind.
+            // The stored nodes equal those of a tree built in one pass, so no stale nodes remain.
             let mut fresh = MemoryState::new();
             let mut all: ChangeSet = model.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
             smt::update(&fresh, &mut all).unwrap();
             fresh.apply(all);
             prop_assert_eq!(&state, &fresh);
-            prop_assert_eq!(made_anew(&state), pages(&state));
+            prop_assert_eq!(rebuilt_pages(&state), pages(&state));
         }
         let root = naive_root(&model);
         for domain in *b"acegt" {
@@ -97,10 +98,10 @@ proptest! {
     }
 
     #[test]
-    fn trees_of_several_pages_agree_with_the_model(
+    fn multi_page_trees_match_model(
         first in 1_000..4_000_u32, changed in proptest::collection::vec((0..5_000_u32, any::<bool>()), 1..400)
     ) {
-        // Twelve levels and more: three pages below each other, some of which come and go.
+        // With 12 or more levels, the tree is three pages deep. Updates then create and delete pages.
         let key = |n: u32| [b"a".as_slice(), &n.to_be_bytes()].concat();
         let (mut state, mut model) = (MemoryState::new(), Model::new());
         let mut changes: ChangeSet = (0..first).map(|n| (key(n), Some(vec![1]))).collect();
@@ -115,13 +116,13 @@ proptest! {
         let root = smt::update(&state, &mut changes).unwrap();
         prop_assert_eq!(root, naive_root(&model));
         state.apply(changes);
-        prop_assert_eq!(made_anew(&state), pages(&state));
+        prop_assert_eq!(rebuilt_pages(&state), pages(&state));
         for (n, _) in changed.iter().take(20) {
             let value = model.get(&key(*n)).map(Vec::as_slice);
             let proof = smt::prove(&state, &key(*n)).unwrap();
             prop_assert_eq!(proof.verify(&root, &key(*n), value), Ok(()));
         }
-        // A page or a bucket that was changed where it lies is noticed.
+        // Corruption of a stored page or bucket is detected.
         for kind in *b"SL" {
             let entry = state.entries().find(|(key, _)| key[0] == kind && key.len() > 3);
             let Some((key, mut bytes)) = entry.map(|(key, value)| (key.to_vec(), value.to_vec())) else { continue };
@@ -133,15 +134,15 @@ proptest! {
             prop_assert!(smt::update(&spoiled, &mut all).is_err());
             prop_assert_eq!(smt::rebuild_pages(&spoiled, |_, _| {}).is_err(), kind == b'L');
         }
-        // So is one that is not there, as in a data directory of an earlier version.
+        // Missing buckets are detected too, as in a data directory from an earlier version.
         let mut without = state.clone();
         without.apply(state.entries().filter(|(key, _)| key[0] == b'L').map(|(key, _)| (key.to_vec(), None)).collect());
         let refused = smt::rebuild_pages(&without, |_, _| {}).unwrap_err().to_string();
-        prop_assert!(refused.contains("of an earlier version, start with an empty one"), "{}", refused);
+        prop_assert!(refused.contains("from an earlier version; start with an empty one"), "{}", refused);
     }
 
     #[test]
-    fn overlays_read_like_the_state_they_stand_for(
+    fn overlay_reads_match_flattened_state(
         base in proptest::collection::btree_map(0..40_u8, any::<u8>(), 0..30),
         layers in proptest::collection::vec(proptest::collection::btree_map(0..40_u8, proptest::option::of(any::<u8>()), 0..15), 0..4),
         from in 0..45_u8,

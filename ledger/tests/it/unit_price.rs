@@ -1,4 +1,4 @@
-//! What prices of capabilities promise, for any history of use.
+//! Property tests for the dynamic unit price of a capability, over arbitrary usage histories.
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{self, World, alice, key, register};
@@ -19,7 +19,7 @@ fn start(agents: u64) -> CapabilityRecord {
     CapabilityRecord { agents, ..CapabilityRecord::new(TimeMs(0), &Parameters::default()) }
 }
 
-/// What was used in each step, the price after each.
+/// Returns the initial price record and the record after each step, given the units used per step.
 fn prices(agents: u64, used: &[u64]) -> Vec<CapabilityRecord> {
     let parameters = Parameters::default();
     let mut record = start(agents);
@@ -34,7 +34,7 @@ fn prices(agents: u64, used: &[u64]) -> Vec<CapabilityRecord> {
 
 proptest! {
     #[test]
-    fn a_step_moves_by_an_eighth_and_a_period_by_half(used in proptest::collection::vec(0..40_000_u64, 1..200)) {
+    fn price_change_is_bounded_per_step_and_period(used in proptest::collection::vec(0..40_000_u64, 1..200)) {
         let all = prices(10, &used);
         for pair in all.windows(2) {
             let (before, after) = (u128::from(pair[0].price), u128::from(pair[1].price));
@@ -51,19 +51,19 @@ proptest! {
     }
 
     #[test]
-    fn more_use_is_never_cheaper_and_use_at_the_target_moves_nothing(
+    fn price_is_monotonic_and_stable_at_target(
         used in proptest::collection::vec(0..40_000_u64, 1..60), more in proptest::collection::vec(0..9_000_u64, 60)
     ) {
         let busier: Vec<u64> = used.iter().zip(more).map(|(used, more)| used + more).collect();
         for (calm, busy) in prices(10, &used).iter().zip(prices(10, &busier)) {
             prop_assert!(calm.price <= busy.price);
         }
-        // Ten agents of 1,000 units an hour, at 70 %.
+        // The target is 70 % of ten agents with 1,000 units per hour each.
         prop_assert!(prices(10, &vec![7_000; used.len()]).iter().all(|record| record.price == VOTED));
     }
 
     #[test]
-    fn idle_time_is_the_same_told_at_once_or_step_by_step(
+    fn idle_catch_up_equals_stepwise_updates(
         used in proptest::collection::vec(0..40_000_u64, 0..30), hours in 1..2_000_u64
     ) {
         let parameters = Parameters::default();
@@ -77,7 +77,7 @@ proptest! {
     }
 
     #[test]
-    fn volume_never_makes_dearer_and_peak_hours_never_cheaper(
+    fn volume_lowers_and_peak_raises_price(
         price in 1..10_000_000_000_u64, units in 0..3_000_000_u64, more in 0..3_000_000_u64, hour in 0..48_u64, peak in 0..=1_000_000_u64,
     ) {
         let mut parameters = Parameters::default();
@@ -97,7 +97,7 @@ proptest! {
 }
 
 #[test]
-fn long_idleness_ends_at_the_floor_without_a_step_for_each_hour() {
+fn long_idle_time_jumps_to_price_floor() {
     let parameters = Parameters::default();
     let busy = *prices(1, &[100_000; 100]).last().unwrap();
     assert!(busy.price > VOTED);
@@ -114,11 +114,11 @@ fn paid(outcome: &Outcome) -> u64 {
 }
 
 #[test]
-fn use_is_counted_and_the_next_hour_is_dearer() {
+fn high_usage_raises_next_hour_price() {
     let mut genesis = common::genesis();
-    // Forty agents: the target of an hour is 28 units, a report is of 5.
+    // With 40 agents the hourly target is 28 units. Each report is 5 units.
     genesis.parameters.0.insert(Parameter::AgentStepUnits, 1);
-    // What a requester's volume takes off has a property of its own.
+    // Disable the volume discount, which has its own property test.
     genesis.parameters.0.insert(Parameter::VolumePpm, 0);
     let mut world = mesh(World::of(genesis));
     let escrow = open(&mut world, 40, 9 * HOUR_MS);
@@ -131,15 +131,15 @@ fn use_is_counted_and_the_next_hour_is_dearer() {
     let record = query::capability(&world.state, Capabilities::COMPUTE).unwrap().unwrap();
     assert_eq!((record.agents, record.used), (40, 60));
     world.run(HOUR_MS, vec![]);
-    // More than twice the target: an eighth dearer.
+    // Usage was more than twice the target, so the price rises by an eighth.
     assert_eq!(release(&mut world, 12), 5_625);
     world.run(HOUR_MS, vec![]);
-    // Then 5 of 28 units: 23/28 of an eighth cheaper.
+    // Usage was 5 of 28 units, so the price falls by 23/28 of an eighth.
     assert_eq!(release(&mut world, 13), (5 * (1_125_000_000 - 1_125_000_000_u64 * 23 / 28 / 8)) / 1_000_000);
 }
 
 #[test]
-fn an_agent_is_paid_only_for_what_it_can_do() {
+fn agent_is_paid_only_for_its_capabilities() {
     let mut world = mesh(World::new());
     let sensor = AgentRegistration {
         key: key(77).public(),

@@ -1,4 +1,5 @@
-//! A protocol version takes a vote and enough validators; then the rules change between two blocks.
+//! Protocol upgrades: a new version needs a passed vote and signals from enough validators. The rules then change
+//! between two blocks.
 
 use crate::common::{World, alice, bob, genesis, key, operator};
 use crate::seats::{candidate, passed, seat};
@@ -37,13 +38,13 @@ fn pending(world: &World) -> Option<PendingUpgrade> {
     query::pending_upgrade(&world.state).unwrap()
 }
 
-/// What version 1 takes and version 2 refuses.
+/// Returns an operation that version 1 accepts and version 2 rejects.
 fn hidden_title() -> Operation {
     Operation::Propose(Propose { title: "harmless\u{1b}[8m".into(), kind: upgrade(1) })
 }
 
 #[test]
-fn the_rule_changes_with_the_block_after_the_last_signal() {
+fn upgrade_activates_in_block_after_last_signal() {
     let mut world = World::new();
     vote(&mut world, 2);
     signal(&mut world, &[1, 2, 3], 2);
@@ -58,7 +59,7 @@ fn the_rule_changes_with_the_block_after_the_last_signal() {
 }
 
 #[test]
-fn validators_alone_upgrade_nothing_and_a_vote_can_be_taken_back() {
+fn upgrade_needs_vote_which_can_be_revoked() {
     let mut world = World::new();
     vote(&mut world, 2);
     vote(&mut world, 1);
@@ -69,10 +70,10 @@ fn validators_alone_upgrade_nothing_and_a_vote_can_be_taken_back() {
 }
 
 #[test]
-fn only_validators_signal_and_their_last_word_counts() {
+fn only_latest_validator_signal_counts() {
     let mut world = World::new();
     vote(&mut world, 2);
-    assert!(matches!(world.one(&alice(), runs(2)).rejection(), Some(Rejection::Unknown { .. })));
+    assert!(matches!(world.one(&alice(), runs(2)).rejection(), Some(Rejection::Unknown(_))));
     assert!(matches!(world.one(&key(1), runs(0)).rejection(), Some(Rejection::OutOfBounds { .. })));
     signal(&mut world, &[1, 2, 3], 2);
     let awaited = |(node, supported)| pending(&world).unwrap().awaits_signal(NodeId(node), supported);
@@ -83,14 +84,14 @@ fn only_validators_signal_and_their_last_word_counts() {
 }
 
 #[test]
-fn those_count_who_have_to_go_on_and_of_six_one_may_stay_behind() {
+fn upgrade_needs_five_of_six_next_validators() {
     let mut world = World::new();
     vote(&mut world, 2);
     signal(&mut world, &[1, 2, 3], 2);
     for n in [5, 6] {
         candidate(&mut world, n);
         assert_eq!(passed(&mut world, seat(n.into(), Some(&key(n + 50)))), ProposalStatus::Executed);
-        // In the last block of an epoch, all of whose validators are ready then.
+        // This is the last block of the epoch. The signal makes all of that epoch's validators ready for the upgrade.
         signal(&mut world, &[n - 1], 2);
         assert_eq!((in_force(&world), pending(&world).unwrap().needed), (1, 5));
     }
@@ -99,7 +100,7 @@ fn those_count_who_have_to_go_on_and_of_six_one_may_stay_behind() {
 }
 
 #[test]
-fn a_frozen_chain_can_be_upgraded() {
+fn frozen_chain_can_be_upgraded() {
     let mut world = World::new();
     let until = world.now().plus_ms(60_000);
     world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "a defect".into(), until }));
@@ -109,7 +110,7 @@ fn a_frozen_chain_can_be_upgraded() {
 }
 
 #[test]
-fn no_block_is_carried_out_by_rules_that_this_program_does_not_know() {
+fn unsupported_version_stops_execution() {
     let (mut world, needed) = (World::new(), NEWEST_VERSION + 1);
     vote(&mut world, needed);
     signal(&mut world, &[1, 2, 3, 4], needed);
@@ -120,7 +121,7 @@ fn no_block_is_carried_out_by_rules_that_this_program_does_not_know() {
 }
 
 #[test]
-fn a_chain_may_begin_with_a_later_version() {
+fn genesis_may_set_later_version() {
     let mut genesis = genesis();
     genesis.parameters.0.insert(Parameter::ProtocolVersion, 2);
     let mut world = World::of(genesis);

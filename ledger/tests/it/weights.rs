@@ -1,4 +1,4 @@
-//! A block is bounded by the work it means, when it is made and when it is looked at.
+//! Block weight limit, enforced when a block is proposed and when it is executed.
 
 use crate::common::{World, agent_key, agents, id_of, key, node_registration, register};
 use mesh30k_ledger::block::MAX_BLOCK_WEIGHT;
@@ -7,7 +7,7 @@ use mesh30k_ledger::operation::MAX_AGENTS_PER_BATCH;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::transaction::SignedTransaction;
 
-/// A stranger's host with so many agents, paid for by a validator.
+/// Returns a sponsored registration of a new host with `agents_each` agents.
 fn host(world: &World, n: u16, agents_each: u16) -> SignedTransaction {
     let owner = agent_key(n);
     let first = n * agents_each;
@@ -20,7 +20,7 @@ fn host(world: &World, n: u16, agents_each: u16) -> SignedTransaction {
 }
 
 #[test]
-fn a_flood_of_registrations_is_spread_over_many_blocks() {
+fn registration_flood_is_spread_over_blocks() {
     let world = World::new();
     let all: Vec<_> = (0..20).map(|n| host(&world, n, MAX_AGENTS_PER_BATCH as u16)).collect();
     let time = world.now().plus_ms(10);
@@ -29,13 +29,13 @@ fn a_flood_of_registrations_is_spread_over_many_blocks() {
     assert!(weight <= MAX_BLOCK_WEIGHT && (1..20).contains(&picked.included.len()), "{weight}");
     assert_eq!(picked.included.len() + picked.left.len(), 20);
     assert!(world.try_run(10, picked.included).is_ok());
-    // Nor does anybody carry out what a proposer makes all the same.
+    // Validators reject an overweight block even if a proposer builds one.
     let refused = world.try_run(10, all).unwrap_err();
     assert!(matches!(refused, BlockError::TooHeavy { max: MAX_BLOCK_WEIGHT, .. }), "{refused}");
 }
 
 #[test]
-fn a_transaction_that_fits_no_block_is_refused_at_once() {
+fn overweight_transaction_is_rejected_at_admission() {
     let world = World::new();
     let checked = mesh30k_ledger::execute::check(&world.state, world.now(), &host(&world, 0, 3_000), &Zip215).unwrap();
     assert!(matches!(checked, Err(Rejection::OutOfBounds { .. })), "{checked:?}");

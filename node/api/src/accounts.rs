@@ -1,90 +1,92 @@
-//! `/v1/accounts`: balance, keys and standing of an account.
+//! `/v1/accounts`: an account's balance, keys, reputation and roles.
 
 use mesh30k_ledger::features::auction::CalibrationRecord;
 use mesh30k_ledger::features::content::{ContentRecord, Impact};
-use mesh30k_ledger::features::governance::{Office, OfficeRecord};
+use mesh30k_ledger::features::governance::{ElectedRole, RoleRecord};
 use mesh30k_ledger::features::reputation::ReputationRecord;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::query::OwnPay;
+use mesh30k_ledger::query::AutomaticRewards;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::contributions::ContributionRow;
 
-/// `GET /v1/accounts/{id}`.
+/// Response of `GET /v1/accounts/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AccountRow {
     pub account: AccountId,
     /// Spendable balance.
     pub balance_uftns: Uftns,
-    /// What is left of its starter grant, which pays fees only.
+    /// Remaining starter grant. The grant can only pay fees.
     #[serde(default)]
     pub grant_uftns: Uftns,
-    /// The next nonce it must use.
+    /// Nonce that the account's next transaction must use.
     pub next_nonce: u64,
-    /// Height this was read at.
+    /// Height of the block at which this data was read.
     pub height: Height,
 }
 
-/// `GET /v1/accounts/{id}/keys`.
+/// Response of `GET /v1/accounts/{id}/keys`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeysAnswer {
     pub account: AccountId,
-    /// Who signs for it; not known before it first signed.
+    /// The account's signing policy. Absent until the account signs its first transaction.
     pub policy: Option<KeyPolicy>,
-    /// Keys by which operators are known; no rotation changes these.
+    /// Public keys that identify the operators. Key rotation does not change them.
     pub operators: Vec<PublicKey>,
-    /// Height this was read at.
+    /// Height of the block at which this data was read.
     pub height: Height,
 }
 
-/// `GET /v1/accounts/{id}/standing`.
+/// Response of `GET /v1/accounts/{id}/reputation`: an account's reputation, roles and contributions.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct StandingAnswer {
+pub struct ReputationAnswer {
     pub account: AccountId,
     /// Block time of the last final block.
     pub time: TimeMs,
-    /// Reputation now.
+    /// Current reputation.
     pub reputation: u32,
-    /// Its last change; nothing when it never changed.
+    /// The most recent reputation change. Absent if the reputation never changed.
     pub changed: Option<ReputationRecord>,
-    /// How far its predictions are trusted now, parts per million.
+    /// Confidence score of the predictions in this account's auction bids, in parts per million.
     pub confidence_ppm: u32,
-    /// Its last prediction that was set against a receipt; nothing when there was none.
+    /// The most recent calibration, which compares a bid's prediction with the task's receipt. Absent if there was
+    /// none.
     pub calibrated: Option<CalibrationRecord>,
-    /// What the ledger pays it by itself.
-    pub pay: OwnPay,
-    /// Offices it holds.
-    pub offices: Vec<OwnOfficeRow>,
-    /// Content it owns a share of.
-    pub contents: Vec<OwnContentRow>,
-    /// What it claimed.
+    /// Rewards that the ledger pays the account automatically.
+    pub pay: AutomaticRewards,
+    /// Roles that the account holds.
+    pub roles: Vec<AccountRoleRow>,
+    /// Content that the account owns in whole or in part.
+    pub contents: Vec<OwnedContentRow>,
+    /// Contributions that the account has claimed.
     pub contributions: Vec<ContributionRow>,
-    /// Whether there may be more content or contributions.
-    pub is_cut: bool,
+    /// True if `contents` or `contributions` may be truncated.
+    pub is_truncated: bool,
 }
 
-/// A term in an office.
+/// A role that an account holds, with its term of office.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct OwnOfficeRow {
-    pub office: Office,
-    /// From when to when.
-    pub term: OfficeRecord,
+pub struct AccountRoleRow {
+    pub role: ElectedRole,
+    /// Start and end of the term of office.
+    pub term: RoleRecord,
 }
 
-/// Content that somebody owns a share of.
+/// An account's ownership share in one piece of content.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct OwnContentRow {
+pub struct OwnedContentRow {
     pub content: Hash,
-    /// The owner's share, parts per million.
+    /// The owner's share, in parts per million.
     pub share_ppm: u32,
-    /// Its impact now: 1,000 for each use or download by others and each citation, less each day.
+    /// Current impact score. Each citation, and each use or download by another account, adds 1,000. The score decays
+    /// daily.
     pub impact: u64,
-    /// The same by kind.
+    /// The impact score broken down into uses, downloads and citations.
     pub impact_by_kind: Impact,
-    /// What that adds to what its owners claim with it, parts per million.
+    /// Bonus on contribution rewards for this content, in parts per million. It depends on the impact score.
     pub bonus_ppm: u64,
     pub record: ContentRecord,
 }

@@ -1,36 +1,38 @@
-//! `/v1/agents`: the agents attached to this node. Every request carries the owner's token.
+//! `/v1/agents`: the agents attached to this node. Every request requires the owner token.
 
-use mesh30k_core::attached::{AgentName, Skill};
-use mesh30k_core::registry::EnergySource;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_membership_core::agent_state::EnergySource;
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `POST /v1/agents`: what an owner declares of an agent.
+/// Request body of `POST /v1/agents`: the agent to attach.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "AgentDeclaration")]
 pub struct Declaration {
     pub name: AgentName,
     pub skill: Skill,
-    /// For a task; of `infer`, for 1,000 tokens.
+    /// Price per task, or per 1,000 tokens for the `infer` skill.
     pub price_uftns: Uftns,
-    /// Pieces of work it does at a time.
+    /// Maximum number of concurrent jobs.
     pub slots: u16,
-    /// How long its program may be silent.
+    /// Lease duration in milliseconds. The agent's program must send a heartbeat within this interval.
     pub lease_ms: u64,
     pub energy: EnergySource,
 }
 
-/// Answer to `POST /v1/agents`.
+/// Response of `POST /v1/agents`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachAnswer {
     pub agent: AgentId,
-    /// Opens this agent's work and nothing else; said this once.
+    /// Bearer token that grants access to this agent's jobs only. It is returned only once.
     pub token: String,
 }
 
-/// `GET /v1/agents/{name}`, and one row of `GET /v1/agents`. Its figures begin with its attachment or the node's start.
+/// Response of `GET /v1/agents/{name}`, and one row of `GET /v1/agents`. Statistics reset when the agent is attached or
+/// the node restarts.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachedRow {
     pub name: AgentName,
@@ -39,14 +41,14 @@ pub struct AttachedRow {
     pub price_uftns: Uftns,
     pub energy: EnergySource,
     pub slots: u16,
-    /// Whether a program asks for its work.
+    /// True if a program is polling for this agent's jobs.
     pub is_present: bool,
-    /// Pieces of work that wait or run.
+    /// Number of queued and running jobs.
     pub queue_depth: u32,
     pub done: u64,
     pub failed: u64,
     pub reliability_ppm: u32,
-    /// Median and 95th percentile of the time its work took.
+    /// Median and 95th percentile of job duration, in microseconds.
     pub work_us: Option<(u64, u64)>,
 }
 
@@ -57,32 +59,32 @@ pub struct LogRow {
     pub text: String,
 }
 
-/// `POST /v1/agents/{name}/trial`: work that nobody pays.
+/// Request body of `POST /v1/agents/{name}/trial`: an unpaid test job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrialRequest {
     pub input: String,
 }
 
-/// What came of a trial.
+/// Result of a test job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TrialAnswer {
     pub output: String,
     pub wall_us: u64,
-    /// What it would have earned.
+    /// The amount that the job would have earned.
     pub price_uftns: Uftns,
 }
 
-/// One row of `GET /v1/checkpoints`.
+/// One row of `GET /v1/checkpoints`: the stored checkpoint of one agent.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CheckpointRow {
     pub agent: AgentId,
-    /// Who has the seat, or had it last.
+    /// The agent's current or most recent name.
     pub name: Option<AgentName>,
-    /// When state or log were saved last.
+    /// Time at which the state or log was last saved.
     pub at: TimeMs,
     pub state_bytes: u64,
     pub state_hash: Hash,
-    /// Other nodes that said they have just this.
+    /// Other nodes that hold a confirmed replica of this checkpoint.
     pub copies: Vec<NodeId>,
 }

@@ -1,4 +1,4 @@
-//! `/v1/auctions`: work that is bid for.
+//! `/v1/auctions`: sealed-bid auctions for tasks.
 
 use mesh30k_ledger::features::auction::{AuctionRecord, OpenedBid};
 use mesh30k_ledger::features::escrow::Escrow;
@@ -10,37 +10,37 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuctionRow {
     pub auction: Hash,
-    /// What is asked for.
+    /// The auction's terms and state.
     pub record: AuctionRecord,
 }
 
-/// `GET /v1/auctions/{id}`.
+/// Response to `GET /v1/auctions/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AuctionAnswer {
     pub auction: Hash,
-    /// What is asked for.
+    /// The auction's terms and state.
     pub record: AuctionRecord,
     /// Block time of the last final block.
     pub time: TimeMs,
-    /// Bids while it runs, the best of the opened ones first; the ledger keeps none once it is over.
+    /// The bids, with the best revealed bid first. Empty after the auction closes.
     pub bids: Vec<BidRow>,
-    /// What pays the winner, once there is one.
+    /// The escrow that pays the winner, if there is a winner.
     pub escrow: Option<Escrow>,
 }
 
-/// One bid.
+/// A bid in an auction.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BidRow {
     pub bidder: AccountId,
-    /// Its reputation now.
+    /// The bidder's current reputation.
     pub reputation: u32,
-    /// How far its predictions are trusted now, parts per million.
+    /// Current confidence in the bidder's carbon predictions, in parts per million.
     pub confidence_ppm: u32,
-    /// The hash it is sealed with.
+    /// The hash that commits to the bid.
     pub sealed: Hash,
-    /// What was bid, once opened.
+    /// The bid's values, once revealed.
     pub opened: Option<OpenedBid>,
-    /// What that counts as, rounded up: (price + expected carbon at its price) / (reputation in thousandths x confidence). The least
-    /// wins.
+    /// The bid's score, rounded up: (price + cost of the predicted carbon) / (reputation in thousandths x confidence).
+    /// The lowest score wins.
     pub score_uftns: Option<Uftns>,
 }

@@ -4,22 +4,22 @@ use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/blocks/{height}`.
+/// Response of `GET /v1/blocks/{height}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BlockRow {
-    /// Its position.
+    /// Block height.
     pub height: Height,
     pub id: Hash,
-    /// The block before it.
+    /// Id of the parent block.
     pub parent: Hash,
-    /// Its time.
+    /// Block time.
     pub time: TimeMs,
-    /// Raft term it was proposed in.
+    /// Raft term in which the block was proposed.
     pub term: u64,
-    /// Who proposed it.
+    /// Validator that proposed the block.
     pub proposer: NodeId,
-    /// Ids of its transactions, in order.
+    /// Ids of the block's transactions, in order.
     pub transactions: Vec<Hash>,
-    /// Validators whose signatures certify it.
+    /// Validators whose signatures certify the block.
     pub certified_by: Vec<NodeId>,
 }

@@ -1,201 +1,200 @@
-//! `/v1/carbon`: footprints, grids, credits and emergencies.
+//! `/v1/carbon`: carbon footprints, grid intensities, carbon credits and emergencies.
 
 use mesh30k_ledger::features::accounts::DeclarationRecord;
-use mesh30k_ledger::features::carbon::{
-    CreditTotals, IntensityInForce, IntensityPoint, RetirementRecord, SavingRecord, UseRow,
-};
+use mesh30k_ledger::features::carbon::{CreditTotals, RetirementRecord, SavingRecord};
 use mesh30k_ledger::features::quota::QuotaDraw;
 use mesh30k_ledger::genesis::GenesisPools;
 use mesh30k_ledger::operation::HardwareRecord;
+use mesh30k_ledger::query::{IntensityInForce, IntensityPoint, UseRow};
 use mesh30k_ledger::records::Totals;
 use mesh30k_ledger::types::{AccountId, EscrowId, Height, NodeId, Region, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/carbon/report`: the sums of a stretch of final blocks.
+/// Response of `GET /v1/carbon/report`: totals over a range of final blocks.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CarbonPage {
-    /// First block of the stretch.
+    /// First block of the range.
     pub from: Height,
-    /// The block after its last; equal to `from` when there was nothing to read.
+    /// First block after the range. Equals `from` if the range is empty.
     pub next: Height,
-    /// The last final block here. The stretch reaches it when `next` is above.
+    /// Height of the node's last final block. The range includes that block if `next` is greater than `tip`.
     pub tip: Height,
-    /// Its block time.
+    /// Block time of `tip`.
     pub time: TimeMs,
-    /// Blocks of the stretch that this node does not keep; their payments are not in the sums.
+    /// Number of blocks in the range that are missing on this node. The totals exclude their payments.
     pub missing_blocks: u64,
-    /// Who used and paid what.
+    /// Usage and payment totals.
     pub uses: Vec<UseRow>,
-    /// What oracles brought in force, hour by hour.
+    /// Carbon intensities set by oracles, per hour.
     pub intensities: Vec<IntensityPoint>,
-    /// What the funds began with.
+    /// Balances of the treasury, the access fund and the carbon pool at genesis.
     pub opening: GenesisPools,
-    /// Where all money is, after the tip.
+    /// Breakdown of the FTNS supply after block `tip`.
     pub totals: Totals,
 }
 
-/// `GET /v1/carbon/intensity`.
+/// Response of `GET /v1/carbon/intensity`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct IntensityAnswer {
-    /// Block time it holds at.
+    /// Block time at which the values apply.
     pub time: TimeMs,
-    /// By region.
+    /// Effective carbon intensity per region.
     pub regions: Vec<IntensityInForce>,
-    /// Countries with nodes.
+    /// Countries that have at least one node.
     pub hosts: Vec<Region>,
-    /// Where the table comes from.
+    /// Source of the default intensity table.
     pub table_source: String,
-    /// What this node reads of its own grid, if it was told to.
-    pub own: Option<OwnIntensity>,
+    /// State of this node's local carbon intensity source. Absent if none is configured.
+    pub local: Option<LocalIntensity>,
 }
 
-/// What a node's own source says.
+/// The state of a node's local carbon intensity source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct OwnIntensity {
-    /// File or address.
+pub struct LocalIntensity {
+    /// File path or URL of the source.
     pub source: String,
-    /// The zone that is read.
+    /// Grid zone to read.
     pub zone: String,
-    /// Milligrams of CO2e a kilowatt-hour, while it counts.
+    /// Carbon intensity in milligrams of CO2e per kilowatt-hour. Absent if there is no fresh reading.
     pub mg_per_kwh: Option<u64>,
-    /// For when that is.
+    /// Timestamp of the last reading.
     pub measured_at: Option<TimeMs>,
-    /// Whether the source says it estimated the figure.
+    /// True if the source marks the reading as an estimate.
     pub is_estimated: bool,
-    /// Why it does not count, if it does not: the ledger's figure is used instead.
+    /// Reason for falling back to the ledger's value. Absent while this source is in use.
     pub fallback: Option<String>,
-    /// Readings that failed, since the node started.
+    /// Number of failed reads since the node started.
     pub failures: u64,
 }
 
-/// `GET /v1/carbon/credits`.
+/// Response of `GET /v1/carbon/credits`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreditsAnswer {
-    /// All credits.
+    /// Totals over all credits.
     pub totals: CreditTotals,
-    /// Accounts that hold or retired some, in order of account.
+    /// Accounts that hold or have retired credits, sorted by account id.
     pub accounts: Vec<CreditRow>,
-    /// Whether there are more accounts than are shown.
-    pub is_cut: bool,
-    /// Medians of oracles, fresh or stale.
+    /// True if `accounts` is truncated.
+    pub is_truncated: bool,
+    /// Median of the oracle reports for each region, including stale medians.
     pub medians: Vec<MedianRow>,
 }
 
-/// Credits of one account.
+/// Carbon credits of one account.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreditRow {
     pub account: AccountId,
-    /// Free to move, micrograms of CO2e.
+    /// Transferable credits, in micrograms of CO2e.
     pub held_ug: u64,
-    /// Retired for good.
+    /// Permanently retired credits, in micrograms of CO2e.
     pub retired_ug: u64,
 }
 
-/// What oracles say of a region's grid.
+/// Oracle reports of one region's carbon intensity.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MedianRow {
     pub region: Region,
-    /// Last median, milligrams of CO2e a kilowatt-hour.
+    /// Latest median, in milligrams of CO2e per kilowatt-hour.
     pub mg_per_kwh: u64,
-    /// When it came about; nothing before enough oracles spoke.
+    /// Time at which the median was computed. Absent until enough oracles have reported.
     pub updated_at: Option<TimeMs>,
-    /// Whether it counts.
+    /// True if the median is recent enough to be used.
     pub is_fresh: bool,
-    /// The last word of each oracle, milligrams of CO2e a kilowatt-hour.
-    pub words: Vec<u64>,
+    /// Latest report of each oracle, in milligrams of CO2e per kilowatt-hour.
+    pub reports: Vec<u64>,
 }
 
-/// `GET /v1/carbon/workers/{node}`: a node's machine, and what its owner owes in retired credits.
+/// Response of `GET /v1/carbon/workers/{node}`: a node's hardware and its owner's obligation to retire credits.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct WorkerAnswer {
     pub node: NodeId,
-    /// Who owns it and owes.
+    /// Account that owns the node and must retire the credits.
     pub account: AccountId,
-    /// Where its electricity comes from.
+    /// Region of the node's electricity grid.
     pub region: Region,
-    /// Attested renewable share, parts per million.
+    /// Attested renewable share, in parts per million.
     pub renewable_ppm: u32,
-    /// The share from which on nothing is owed.
+    /// Target renewable share, in parts per million. A node that meets it owes no credits.
     pub target_ppm: u64,
-    /// The machine, as declared.
+    /// Declared hardware.
     pub hardware: Option<HardwareRecord>,
-    /// What is owed, as of the last block's time.
-    pub duty: RetirementRecord,
-    /// When what accrues now falls due.
+    /// The owner's obligation to retire carbon credits, as of the last block's time.
+    pub obligation: RetirementRecord,
+    /// End of the current period. Credits owed for the period become due at this time.
     pub period_ends: TimeMs,
-    /// What a gram costs that is neither retired nor renewable, uFTNS.
+    /// Price of uncovered emissions, in uFTNS per gram. Emissions are covered by retired credits or renewable energy.
     pub uftns_per_g: u64,
-    /// Credits the owner holds, micrograms of CO2e.
+    /// Credits that the owner holds, in micrograms of CO2e.
     pub held_ug: u64,
-    /// Credits it ever retired.
+    /// Total credits that the owner has retired, in micrograms of CO2e.
     pub retired_ug: u64,
 }
 
-/// One kind in one region of `GET /v1/carbon/emergencies`.
+/// One row of `GET /v1/carbon/emergencies`: one kind of emergency in one region.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EmergencyRow {
     pub region: Region,
-    /// Such as `flood`.
+    /// Kind of emergency, such as `flood`.
     pub kind: String,
-    /// In force until then; nothing when it is not.
+    /// End of the emergency. Absent if the emergency is not active.
     pub until: Option<TimeMs>,
-    /// Signals that wait for others.
+    /// Number of pending signals.
     pub signals: u64,
-    /// Signals it takes.
+    /// Number of signals required.
     pub needed: u64,
-    /// Those that wait, in order of account.
+    /// Pending signals, sorted by account id.
     #[serde(default)]
     pub waiting: Vec<SignalRow>,
-    /// What it took for whom and has not given back.
+    /// Outstanding compute quota borrowed by tasks in this region for the emergency.
     #[serde(default)]
     pub draws: Vec<DrawRow>,
 }
 
-/// One oracle's or guardian's word that waits for others.
+/// A pending emergency signal from an oracle or guardian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SignalRow {
     pub account: AccountId,
-    /// Until when it should last; nothing to lift it.
+    /// Requested end of the emergency. Absent if the signal asks to lift the emergency.
     pub until: Option<TimeMs>,
-    /// When it was given.
+    /// Time at which the signal was sent.
     pub at: TimeMs,
 }
 
-/// What an emergency took for one task.
+/// Compute quota borrowed by one task from less urgent tasks during an emergency.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrawRow {
     /// The task's escrow.
     pub escrow: EscrowId,
-    /// From whom, and how much.
+    /// The lenders and the amount borrowed from each.
     pub draw: QuotaDraw,
 }
 
-/// `GET /v1/carbon/declarations/{account}`: what counts of what an account said of itself, and what waits for attestations.
+/// Response of `GET /v1/carbon/declarations/{account}`: an account's attested and pending declarations.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DeclarationsAnswer {
     pub account: AccountId,
-    /// Where it is, as far as that is attested.
+    /// The account's attested region.
     pub region: Option<Region>,
-    /// Whether that is in the access list.
+    /// True if that region is on the access list.
     pub has_access: bool,
-    /// Its node, if it has one.
+    /// The account's node, if it has one.
     pub node: Option<NodeId>,
-    /// The renewable share of the node that is in force, parts per million.
+    /// The node's effective renewable share, in parts per million.
     pub renewable_ppm: Option<u32>,
-    /// What was declared and is not in force yet.
+    /// Declarations that are still waiting for attestations.
     pub waiting: Vec<DeclarationRecord>,
-    /// Words it takes.
+    /// Number of attestations required.
     pub needed: u64,
 }
 
-/// `GET /v1/carbon/savings`.
+/// Response of `GET /v1/carbon/savings`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SavingsAnswer {
-    /// Words of reviewers it takes.
+    /// Number of reviewer attestations required.
     pub needed: u64,
-    /// In order of evidence.
+    /// Claimed savings, sorted by evidence hash.
     pub savings: Vec<SavingRecord>,
-    /// Whether there may be more.
-    pub is_cut: bool,
+    /// True if `savings` may be truncated.
+    pub is_truncated: bool,
 }

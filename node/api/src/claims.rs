@@ -5,24 +5,24 @@ use mesh30k_ledger::types::{EscrowId, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/claims`: those that are still to be decided.
+/// Response to `GET /v1/claims`: the undecided claims.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimsAnswer {
     /// Block time of the last final block.
     pub time: TimeMs,
-    /// In order of escrow and part.
+    /// The claims, sorted by escrow and part.
     pub claims: Vec<ClaimRow>,
-    /// Whether there may be more.
-    pub is_cut: bool,
+    /// Whether more claims may exist than are listed.
+    pub is_truncated: bool,
 }
 
-/// A claim.
+/// A payment claim on an escrow.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRow {
-    /// On which escrow.
+    /// The escrow that the claim is against.
     pub escrow: EscrowId,
-    /// What is claimed and how it stands.
+    /// The claim and its status.
     pub record: ClaimRecord,
-    /// When its present phase ends, freezes so far counted in.
+    /// End of the claim's current phase, extended by the time spent frozen so far.
     pub ends: TimeMs,
 }

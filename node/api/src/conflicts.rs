@@ -1,35 +1,36 @@
-//! `/v1/conflicts`: what contradicted, and what became of it.
+//! `/v1/conflicts`: detected conflicts and their resolutions.
 
-use mesh30k_core::conflict::{Case, ConflictId, ConflictRecord};
 use mesh30k_ledger::types::{Hash, SectorId};
+use mesh30k_membership_core::conflict::{Case, ConflictId, ConflictRecord};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/conflicts`.
+/// Response of `GET /v1/conflicts`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ConflictList {
-    /// The queue by priority, then quarantines, then what is closed.
+    /// Open conflicts by priority, then quarantines, then closed conflicts.
     pub conflicts: Vec<ConflictRow>,
-    /// How many there are without the limit.
+    /// Total number of matching conflicts, ignoring the limit.
     pub matching: u64,
-    /// Sectors whose conflicts are missing, for their coordinators did not answer.
+    /// Sectors that are missing from the list because their coordinators did not respond.
     pub unanswered: Vec<SectorId>,
 }
 
-/// `GET /v1/conflicts/{id}`, where the id is `SECTOR:NUMBER`.
+/// Response of `GET /v1/conflicts/{id}`. The id has the form `SECTOR:NUMBER`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ConflictRow {
     pub sector: SectorId,
     pub case: Case,
 }
 
-/// `GET /v1/conflicts/log`.
+/// Response of `GET /v1/conflicts/log`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ConflictChain {
-    /// Consecutive ones; none at the log's end.
+    /// Consecutive log records. Empty at the end of the log.
     pub records: Vec<ConflictRecord>,
-    /// The head that the ledger has for yesterday, or else for the day before.
-    pub anchored: Option<Hash>,
+    /// The log's head hash from yesterday's sector attestation on the ledger. Falls back to the attestation of the day
+    /// before.
+    pub attested_head: Option<Hash>,
 }
 
 impl ConflictRow {

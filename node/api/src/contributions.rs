@@ -1,40 +1,41 @@
-//! `/v1/contributions`: contributions to the network and what they are paid.
+//! `/v1/contributions`: contributions to the network and their rewards.
 
 use mesh30k_ledger::features::emission::{Contribution, ContributionRecord};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/contributions?account=`.
+/// Response of `GET /v1/contributions?account=`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ContributionsAnswer {
     /// Block time of the last final block.
     pub time: TimeMs,
-    /// Words of reviewers it takes.
+    /// Number of reviewer attestations required.
     pub needed: u64,
-    /// What each kind has for the running day.
+    /// Today's reward budget for each kind of contribution.
     pub shares: Vec<EmissionRow>,
-    /// In order of evidence.
+    /// Contributions, sorted by evidence hash.
     pub contributions: Vec<ContributionRow>,
-    /// Whether there may be more.
-    pub is_cut: bool,
+    /// True if `contributions` may be truncated.
+    pub is_truncated: bool,
 }
 
-/// What one kind of contribution has for the running day.
+/// Today's reward budget for one kind of contribution.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EmissionRow {
     pub kind: Contribution,
-    /// What may be paid in all.
+    /// Total budget.
     pub share: Uftns,
-    /// Paid so far for what reviewers attested; what the ledger sees by itself is paid when the day is over.
+    /// Amount paid so far for attested contributions. Automatic rewards, such as those for hosting and validating, are
+    /// paid at the end of the day.
     pub paid: Uftns,
 }
 
-/// One contribution; also `GET /v1/contributions/{evidence}`.
+/// One contribution. Also the response of `GET /v1/contributions/{evidence}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ContributionRow {
-    /// The hash it was claimed with.
+    /// Evidence hash given in the claim.
     pub evidence: Hash,
-    /// Who claims what, and what came of it.
+    /// The claimant, the claim and its outcome.
     pub record: ContributionRecord,
 }

@@ -1,45 +1,48 @@
-//! `/v1/councils`: attached agents answer a question each alone, and all answers are revealed at T.
+//! `/v1/councils`: commit-reveal polls. Attached agents answer a question independently, and all answers are revealed
+//! at T.
 
-use mesh30k_core::council::{Council, MemberState, Motion, Transcript};
-use mesh30k_core::event::{Event, EventId};
-use mesh30k_core::time::MeshTimeUs;
+use mesh30k_arrival_core::council::{Council, CouncilQuestion, MemberState, Transcript};
+use mesh30k_arrival_core::event::{Event, EventId};
 use mesh30k_ledger::types::{AgentId, NodeId};
+use mesh30k_types::time::MeshTimeUs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `POST /v1/councils/plan`, and `POST /v1/councils/own`, which seats only the node's own agents and takes a token for a key.
+/// Request body of `POST /v1/councils/plan` and `POST /v1/councils/own`. The `own` route polls only this node's agents.
+/// It requires a bearer token instead of a signature.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct CouncilRequest {
     pub question: String,
-    /// At most so many, drawn by the node; none for as many as a council may have.
+    /// Maximum number of agents to sample as members. Defaults to the maximum council size.
     pub sample: Option<u32>,
-    /// Only these; empty for whoever has a program attached.
+    /// Restricts the council to these agents. Empty selects any agent with an attached program.
     pub agents: Vec<AgentId>,
-    /// Draw people too.
-    pub people: bool,
-    /// T, microseconds from now; none to have it foretold by what the members did before.
+    /// Includes human agents in the sample.
+    pub include_humans: bool,
+    /// Time until the answers are revealed (T), in microseconds. If absent, the node predicts it from the members' past
+    /// response times.
     pub in_us: Option<i64>,
 }
 
-/// Answer to `POST /v1/councils/plan`.
+/// Response of `POST /v1/councils/plan`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CouncilPlan {
-    /// The node that planned, and is to convene.
+    /// The node that made the plan. The council must be started on this node.
     pub convener: NodeId,
-    /// Who is to be asked, in rising order.
+    /// The agents to ask, in ascending order.
     pub agents: Vec<AgentId>,
-    /// T in mesh microseconds.
+    /// The time T at which the answers are revealed, in microseconds of mesh time.
     pub at_us: i64,
-    /// From now to T.
+    /// Lead time from now until T, in microseconds.
     pub lead_us: i64,
 }
 
 impl CouncilPlan {
-    /// The event to be signed and sent to `POST /v1/councils`. `nonce` is random.
+    /// Builds the event to sign and send to `POST /v1/councils`. `nonce` must be random.
     #[must_use]
     pub fn event(self, question: &str, nonce: &[u8; 32]) -> Event {
-        Motion { convener: self.convener, question: question.to_owned() }.event(
+        CouncilQuestion { convener: self.convener, question: question.to_owned() }.event(
             self.agents,
             MeshTimeUs(self.at_us),
             nonce,
@@ -47,40 +50,40 @@ impl CouncilPlan {
     }
 }
 
-/// `GET /v1/councils/{id}`, and the answer to convening a council or verifying its transcript.
+/// Response of `GET /v1/councils/{id}`, and of requests that convene a council or verify its transcript.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CouncilReport {
     pub council: EventId,
     pub question: String,
-    /// T in mesh microseconds.
+    /// The time T at which the answers are revealed, in microseconds of mesh time.
     pub at_us: i64,
-    /// Nothing more can come.
+    /// True if no further answers can arrive.
     pub complete: bool,
-    /// The largest first.
+    /// Groups of identical answers, largest first.
     pub groups: Vec<AnswerGroup>,
-    /// Everybody who was asked.
+    /// All agents that were asked.
     pub members: Vec<MemberRow>,
-    /// The proof: what `POST /v1/councils/verify` takes.
+    /// Signed record of the council. Use `POST /v1/councils/verify` to check it.
     pub transcript: Transcript,
 }
 
-/// An answer, and who gave it.
+/// An answer and the agents that gave it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AnswerGroup {
     pub answer: String,
     pub agents: Vec<AgentId>,
 }
 
-/// One who was asked. Its name and its times come with its answer.
+/// A council member. The name and timings are known only after the member has answered.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct MemberRow {
     pub agent: AgentId,
     pub host: NodeId,
     pub name: String,
     pub state: MemberState,
-    /// When its program had the answer, minus T.
+    /// Time at which the member's answer was ready, in microseconds relative to T.
     pub ready_us: Option<i64>,
-    /// When its host let the answer go, minus T.
+    /// Time at which the member's host revealed the answer, in microseconds relative to T.
     pub revealed_us: Option<i64>,
 }
 
@@ -101,7 +104,7 @@ impl From<&Council> for CouncilReport {
         });
         Self {
             council: transcript.event.id,
-            question: Motion::of(&transcript.event).map(|motion| motion.question).unwrap_or_default(),
+            question: CouncilQuestion::of(&transcript.event).map(|motion| motion.question).unwrap_or_default(),
             at_us: target.0,
             complete: council.is_complete(),
             groups: transcript.groups().into_iter().map(|(answer, agents)| AnswerGroup { answer, agents }).collect(),

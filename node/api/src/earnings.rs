@@ -1,50 +1,51 @@
-//! `GET /v1/earnings`: what this node did and was paid, by the final blocks of the last day.
+//! `GET /v1/earnings`: this node's paid work, computed from the final blocks of the last 24 hours.
 
-use mesh30k_ledger::query::OwnPay;
+use mesh30k_ledger::query::AutomaticRewards;
 use mesh30k_ledger::types::{Region, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/earnings`.
+/// Response of `GET /v1/earnings`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Earnings {
-    /// Block time from which on work is counted: this hour and the 23 before it, as far as the node keeps their blocks.
+    /// Start of the reporting window, in block time. The window covers the current hour and the previous 23. It is
+    /// shorter if the node lacks older blocks.
     pub since: TimeMs,
-    /// False while blocks are left to be read; ask again.
+    /// False while the node is still scanning blocks. Repeat the request to continue the scan.
     pub is_complete: bool,
     pub total: PaidWork,
-    /// The hours in which work was paid, the oldest first.
+    /// Hours with paid work, oldest first.
     pub hours: Vec<PaidHour>,
-    /// Where the node's electricity comes from.
+    /// Region of the node's electricity grid.
     pub region: Region,
-    /// What the ledger holds of that grid, milligrams of CO2e a kilowatt-hour.
+    /// Carbon intensity of that grid according to the ledger, in milligrams of CO2e per kilowatt-hour.
     pub mg_per_kwh: u64,
-    /// What the ledger pays on top, for a seat and for hosting.
-    pub pay: OwnPay,
+    /// Additional rewards that the ledger pays for validating and hosting.
+    pub pay: AutomaticRewards,
 }
 
-/// The work that was paid in one hour.
+/// Paid work in one hour.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PaidHour {
-    /// Its beginning, block time.
+    /// Start of the hour, in block time.
     pub hour: TimeMs,
     pub work: PaidWork,
 }
 
-/// Sums over paid parts of tasks.
+/// Totals over paid task parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PaidWork {
     pub parts: u64,
-    /// What reached the account, after fees and what was withheld.
+    /// Net income after fees and withheld amounts.
     pub income_uftns: u64,
-    /// Millijoules.
+    /// Energy in millijoules.
     pub energy_mj: u64,
-    /// Micrograms of CO2e.
+    /// Emissions in micrograms of CO2e.
     pub carbon_ug: u64,
 }
 
 impl PaidWork {
-    /// Both together.
+    /// Returns the saturating sum of both totals.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {
         Self {

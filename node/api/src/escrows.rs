@@ -1,4 +1,4 @@
-//! `/v1/escrows`: money set aside for a task, with what hangs on it.
+//! `/v1/escrows`: funds reserved for a task, with the related records.
 
 use mesh30k_ledger::features::escrow::Escrow;
 use mesh30k_ledger::features::market::OrderRecord;
@@ -10,33 +10,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::claims::ClaimRow;
 
-/// `GET /v1/escrows/{id}`: an escrow with what hangs on it.
+/// Response of `GET /v1/escrows/{id}`: an escrow and its related records.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowAnswer {
     pub id: EscrowId,
-    /// Where its money is.
+    /// The escrow's balances and status.
     pub escrow: Escrow,
     /// Block time of the last final block.
     pub time: TimeMs,
-    /// What was ordered, if it is an order's.
+    /// The market order, if the escrow belongs to one.
     pub order: Option<OrderRecord>,
-    /// Who alone is paid from it, if it is an order's or an auction's.
+    /// The only allowed payee, if the escrow belongs to a market order or an auction.
     pub payee: Option<PayeeRow>,
-    /// What its task is for, if that was declared.
+    /// The task's purpose, if one was declared.
     pub purpose: Option<PurposeRecord>,
-    /// What an emergency took for it.
+    /// Compute quota borrowed from less urgent tasks during an emergency.
     pub draw: Option<QuotaDraw>,
-    /// Claims on its parts, in order of part.
+    /// Claims on the escrow's parts, sorted by part number.
     pub claims: Vec<ClaimRow>,
 }
 
-/// Who alone is paid from an escrow.
+/// The designated payee of an escrow. No other account can be paid from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PayeeRow {
-    /// Whose work it is.
+    /// Account that does the work.
     pub account: AccountId,
     /// The node of that account, if it has one.
     pub node: Option<NodeId>,
-    /// An agent of the node that can do the work: the one that was ordered, or else the first.
+    /// A suitable agent on that node. This is the agent named in the market order, or else the first capable agent.
     pub agent: Option<AgentId>,
 }

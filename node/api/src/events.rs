@@ -1,183 +1,238 @@
-//! `/v1/events`: planning an event, starting it, and what came of it.
+//! `/v1/events`: planning and starting events, and reading their reports.
 
-use mesh30k_core::event::{Advice, Agreement, ConflictReport, EventId};
+use mesh30k_arrival_core::event::{Advice, Agreement, ConflictReport, EventId};
 use mesh30k_ledger::types::{AgentClass, AgentId, SectorId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `POST /v1/events/plan`.
+/// Request body of `POST /v1/events/plan`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlanRequest {
-    /// `hold`, `throw` or `at_once`.
+    /// Delivery strategy: `hold` (deliver early and wait for T), `throw` (time each message to arrive at T) or
+    /// `at_once` (send immediately).
     pub strategy: String,
-    /// The share that is to arrive, parts per million; 99 % when not given, and all where agents are named.
+    /// Share of agents that must be ready at T, in parts per million. Defaults to 99 %, or to 100 % if `agents` is set.
     #[serde(default)]
-    pub sure_ppm: Option<u32>,
-    /// Wanted instant, mesh time in microseconds; the earliest feasible one when neither this nor `in_us` is given.
+    pub confidence_ppm: Option<u32>,
+    /// Requested T, in microseconds of mesh time. If neither this nor `in_us` is set, the earliest feasible T is used.
     #[serde(default)]
     pub at_us: Option<i64>,
-    /// Wanted instant, microseconds from now.
+    /// Requested T, in microseconds from now.
     #[serde(default)]
     pub in_us: Option<i64>,
-    /// Plan for the earliest feasible instant when the wanted one is too near.
+    /// Falls back to the earliest feasible T if the requested T is too soon.
     #[serde(default)]
     pub at_best: bool,
-    /// Only this sector; none means the whole mesh.
+    /// Restricts the event to one sector. Defaults to the whole mesh.
     #[serde(default)]
     pub sector: Option<SectorId>,
-    /// Only these classes; empty means all but humans, or all when agents are named.
+    /// Restricts the event to these classes. Empty selects all classes except humans, or all classes if `agents` is
+    /// set.
     #[serde(default)]
     pub classes: Vec<AgentClass>,
-    /// Only agents with all of these capabilities.
+    /// Restricts the event to agents that have all of these capabilities.
     #[serde(default)]
     pub capabilities: Vec<String>,
-    /// Only these agents.
+    /// Restricts the event to these agents.
     #[serde(default)]
     pub agents: Vec<AgentId>,
-    /// Only so many of all these, drawn by the node.
+    /// Size of a sample drawn from the matching agents. By default, all matching agents are selected.
     #[serde(default)]
     pub sample: Option<u32>,
 }
 
-/// Answer to `POST /v1/events/plan`.
+/// Response of `POST /v1/events/plan`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PlanAnswer {
-    /// The node's present mesh time in microseconds.
+    /// The node's current mesh time, in microseconds.
     pub now_us: i64,
-    /// Earliest instant at which the wanted share can be armed.
+    /// Earliest feasible T, in microseconds of mesh time. By then, the requested share of agents is predicted to be
+    /// ready.
     pub earliest_us: i64,
-    /// The instant planned for.
+    /// The planned T, in microseconds of mesh time.
     pub at_us: i64,
-    /// Predicted share armed by then, in parts per million.
+    /// Predicted share of agents armed by T, in parts per million.
     pub predicted_hit_ppm: u32,
-    /// Agents that would be enrolled.
+    /// Number of agents that would be enrolled.
     pub enrolled: u64,
-    /// False when the wanted instant is before the earliest feasible one.
+    /// False if the requested T is before the earliest feasible T.
     pub feasible: bool,
-    /// Lead the mesh needs, in microseconds.
+    /// Minimum lead time required, in microseconds.
     pub needs_us: i64,
-    /// What other leads would give, the shortest first.
+    /// Predicted share of on-time agents as a function of lead time, shortest lead time first.
     pub curve: Vec<CurvePoint>,
-    /// The agents an event has to name, where they were named or drawn.
+    /// The selected agents, if the request listed or sampled agents. The client must copy this list into the event
+    /// before signing it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<AgentId>,
 }
 
-/// A lead, and the share that would arrive with it.
+/// One point of the prediction curve: a lead time and the share of agents ready at T.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CurvePoint {
     pub lead_ms: u32,
     pub hit_ppm: u32,
 }
 
-/// Answer to `POST /v1/events`.
+/// Response of `POST /v1/events`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventAccepted {
-    /// Its id, as its origin made it.
+    /// The event id, generated by the client.
     pub id: EventId,
 }
 
-/// `GET /v1/events/{id}`, and a row of `GET /v1/events`: what the mesh itself knows; the truth of a test network is in [`crate::harness`].
+/// Response of `GET /v1/events/{id}`, and one row of `GET /v1/events`. The values are estimated by the mesh. On a
+/// testnet, [`crate::harness`] provides the ground truth.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventReport {
     pub event: EventId,
-    /// `planned`, `running`, `complete`, `cancelled`.
+    /// `planned`, `running`, `decided` (the quorum is decided, the counts are provisional), `complete` or `cancelled`.
     pub state: String,
-    /// Its instant T in mesh microseconds.
+    /// The target time T, in microseconds of mesh time.
     pub at_us: i64,
-    /// It had no common instant: T is when it was sent, and the errors say how long the agents took.
+    /// True if the event was sent immediately instead of being synchronised. T is then the send time, and `errors`
+    /// shows how long the agents took.
     #[serde(default)]
     pub at_once: bool,
-    /// It was sent so as to land at T, and nobody held it until then.
+    /// True if the event used the `throw` strategy. Each message was then timed to arrive at T, and agents acted as
+    /// soon as they were ready.
     #[serde(default)]
     pub thrown: bool,
-    /// Everybody enrolled at dispatch.
+    /// Number of agents enrolled at dispatch.
     pub enrolled: u64,
-    /// READY at T.
+    /// Number of agents that were READY at T.
     pub ready: u64,
-    /// Never answered.
+    /// Number of agents that never answered.
     pub transit: u64,
-    /// Contradicted.
+    /// Number of agents that answered CONFLICT.
     pub conflict: u64,
-    /// Of those that never answered: they are gone, frozen, quarantined or unmeasured, so nobody asked them, and nobody took their place.
+    /// Number of agents that were never contacted and had no standby. They were offline, frozen, quarantined or not
+    /// measured yet. They are included in `transit`.
     #[serde(default)]
     pub unattended: u64,
-    /// Who contradicted in what, the lowest agents first; of a crowd only some.
+    /// Details of the conflicts, sorted by agent id. Truncated if there are many.
     #[serde(default)]
     pub conflicts: Vec<ConflictReport>,
-    /// Armed at or before T as their leads estimate; of an event that ends above the agents, those answered for.
+    /// Number of agents armed by T, as estimated by their cluster leads.
+    ///
+    /// An event may stop at the coordinators or cluster leads. In that case, this counts the agents under those that
+    /// confirmed it.
     #[serde(default)]
     pub armed_by_target: u64,
-    /// Released within 5 ms of T, as the mesh estimates; the next two likewise.
+    /// Estimated number of agents that released within 5 ms of T.
     pub estimated_within_5ms: u64,
     pub estimated_within_10ms: u64,
     pub estimated_within_50ms: u64,
-    /// Trinary quorum's answer: `PROCEED`, `RESOLVE_CONFLICTS`, `WAIT`, `RETRY`.
+    /// Quorum decision based on the counts of ready, conflicting and in-transit agents: `PROCEED`, `RESOLVE_CONFLICTS`,
+    /// `WAIT` or `RETRY`.
     pub quorum: String,
-    /// True when late answers corrected the first summary.
+    /// True if late answers corrected the first summary.
     pub corrected: bool,
-    /// Slots for which a standby was sent, because their own agent was not armed shortly before T.
+    /// Number of hedged agents. An agent's work is also sent to a standby if the agent is not armed shortly before T.
     #[serde(default)]
     pub hedged: u64,
-    /// Slots that were released twice; the first release counts.
+    /// Number of duplicate releases, for example by both an agent and its standby. Only the first release counts.
     #[serde(default)]
     pub duplicates: u64,
-    /// How far from T agents released, as the mesh estimates: the counts that are not zero, early to late.
+    /// Accuracy of the latency predictions.
+    #[serde(default)]
+    pub predictions: PredictionCounts,
+    /// Histogram of estimated release times relative to T: the non-empty buckets, earliest first.
     #[serde(default)]
     pub errors: Vec<ReleaseErrorRow>,
-    /// Agent answers for questions (`ask`), grouped: answer and how many gave it.
+    /// For a question (`ask`), each distinct answer and the number of agents that gave it.
     #[serde(default)]
     pub answers: Vec<(String, u64)>,
-    /// The same counts by class; classes with nobody enrolled are left out.
+    /// Counts per agent class. Classes with no enrolled agents are omitted.
     #[serde(default)]
     pub classes: Vec<EventClassRow>,
 }
 
-/// How many released between two distances from T, in microseconds after it; negative ones are before it.
+/// Counters that measure the accuracy of the latency predictions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PredictionCounts {
+    /// Number of agents with both a prediction and a measurement.
+    pub measured: u64,
+    /// Number of agents whose message arrived within 50 ms of the predicted time. The prediction SLO uses this count.
+    pub arrival_within_50ms: u64,
+    /// Number of agents whose processing time was within 50 ms of the prediction. No SLO applies to this count.
+    pub work_within_50ms: u64,
+}
+
+/// The event state to wait for in a long-poll request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Until {
+    /// The quorum is decided. Stragglers may be missing from the counts.
+    Decided,
+    /// Every agent has answered, or the event's deadline has passed.
+    #[default]
+    Complete,
+}
+
+impl Until {
+    /// Returns the value of the `until` query parameter.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Decided => "decided",
+            Self::Complete => "complete",
+        }
+    }
+
+    /// Returns whether the event has reached this state. Also returns true if the event was cancelled.
+    #[must_use]
+    pub fn is_reached(self, report: &EventReport) -> bool {
+        [self.name(), "complete", "cancelled"].contains(&report.state.as_str())
+    }
+}
+
+/// A histogram bucket of release times, in microseconds relative to T. Negative values are before T.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseErrorRow {
-    /// None for the earliest of all.
+    /// Lower bound. Absent for the first bucket.
     pub from_us: Option<i64>,
-    /// None for the latest of all.
+    /// Upper bound. Absent for the last bucket.
     pub to_us: Option<i64>,
     pub count: u64,
 }
 
-/// One class of an event's report; `enrolled = ready + conflict + transit`.
+/// Counts for one agent class in an event report. `enrolled = ready + conflict + transit`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventClassRow {
-    /// Which class.
+    /// The agent class.
     pub class: AgentClass,
-    /// Everybody of it enrolled at dispatch.
+    /// Number of agents enrolled at dispatch.
     pub enrolled: u64,
-    /// Released.
+    /// Number of agents that released.
     pub ready: u64,
-    /// Of those, armed only after T.
+    /// Number of agents that were armed after T. They are included in `ready`.
     pub late: u64,
-    /// Contradicted.
+    /// Number of agents that answered CONFLICT.
     pub conflict: u64,
-    /// Never answered.
+    /// Number of agents that never answered.
     pub transit: u64,
 }
 
-/// `GET /v1/events/{id}/gather`: the event judged over everybody enrolled at dispatch.
+/// Response of `GET /v1/events/{id}/gather`. Reports whether enough enrolled agents were ready within the window around
+/// T.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GatherAnswer {
     /// `SUCCESS` or `PARTIAL`.
     pub outcome: String,
-    /// Share that was ready in the window, in parts per million of those enrolled.
+    /// Share of enrolled agents that were ready within the window, in parts per million.
     pub ready_ppm: u32,
-    /// The share that was wanted.
+    /// Required share, in parts per million.
     pub wanted_ppm: u32,
-    /// Releases within this of T counted, either way, microseconds.
+    /// Half-width of the window around T, in microseconds.
     pub window_us: i64,
-    /// How many those were, as the mesh estimates.
+    /// Estimated number of releases within the window.
     pub in_window: u64,
-    /// What would help, from the data, the cheapest first; empty after a success, or when nothing in the data would.
+    /// Suggested remedies derived from the report, cheapest first. Empty on success, or if the report suggests none.
     pub advice: Vec<Advice>,
     /// Whether the answers agree.
     pub agreement: Agreement,
-    /// The event itself.
+    /// The event's report.
     pub report: EventReport,
 }

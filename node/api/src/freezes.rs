@@ -1,4 +1,4 @@
-//! `/v1/freezes`: what stands still.
+//! `/v1/freezes`: active freezes.
 
 use mesh30k_ledger::types::{Scope, TimeMs};
 use schemars::JsonSchema;
@@ -7,12 +7,13 @@ use serde::{Deserialize, Serialize};
 /// One row of `GET /v1/freezes`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FreezeRow {
-    /// What stands still.
+    /// The frozen scope.
     pub scope: Scope,
-    /// Why.
+    /// Reason given by the operators.
     pub reason: String,
-    /// When it ends by itself.
+    /// Time at which the freeze expires.
     pub until: TimeMs,
-    /// False while the order was received but is not in a final block yet.
+    /// True once the freeze is recorded in a final block. A node applies a freeze before that, as soon as it receives
+    /// it.
     pub recorded: bool,
 }

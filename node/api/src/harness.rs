@@ -1,62 +1,64 @@
-//! `/v1/harness`: the truth by the machine's clock; only on local test networks.
+//! `/v1/harness`: ground-truth timings from the system clock, and fault injection. Available only on local test
+//! networks.
 
-use mesh30k_core::conflict::{Conflict, Observation};
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash, SectorId};
+use mesh30k_membership_core::conflict::{Conflict, Observation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One row of `GET /v1/harness/releases?event=`: the truth, by the machine's clock; only on local test networks.
+/// One row of `GET /v1/harness/releases?event=`: a release as measured by the system clock. Available only on local
+/// test networks.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseRow {
-    /// Whose slot: the agent's own, or the one this host's agent stood by for.
+    /// Id of the enrolled agent, even if a standby did the work.
     pub agent: AgentId,
     pub class: AgentClass,
-    /// True time of release minus T, in microseconds.
+    /// Actual release time relative to T, in microseconds.
     pub error_us: i64,
-    /// True time it was armed minus T; negative is early.
+    /// Actual time at which the agent became armed, in microseconds relative to T. Negative values are before T.
     pub armed_us: Option<i64>,
-    /// How far the agent's clock was off from what the lead believed, in microseconds.
+    /// Clock estimation error: how far the cluster lead's estimate was from the agent's actual clock, in microseconds.
     pub clock_error_us: Option<i64>,
-    /// Of an event that waits for no T: the agent's way there, its work and its way back, in microseconds.
+    /// For an unsynchronised event, the agent's round-trip time including its work, in microseconds.
     pub turnaround_us: Option<i64>,
 }
 
-/// `GET /v1/harness/pauses`: the last freeze or thaw seen by this host.
+/// Response of `GET /v1/harness/pauses`: the effect of the most recent freeze or thaw on this host.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PauseRow {
     /// Id of the freeze transaction.
-    pub order: Hash,
-    /// Agents hosted here in its scope.
+    pub freeze: Hash,
+    /// Number of agents on this host within the freeze's scope.
     pub in_scope: u64,
-    /// Of those, paused.
+    /// Number of those agents that are paused.
     pub paused: u64,
-    /// True time at which the last of them was paused, microseconds since the Unix epoch.
+    /// Actual time at which the last agent in scope paused, in microseconds since the Unix epoch.
     pub paused_at_us: i64,
 }
 
-/// How a hosted agent misbehaves, until its node's process ends.
+/// A fault injected into a hosted agent. It lasts until the node's process exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(rename = "PlantedFault")]
+#[schemars(rename = "InjectedFault")]
 pub enum Fault {
-    /// Its digests and the outputs of its tasks are wrong.
-    Lie,
-    /// It hands out another output than it signs for.
+    /// The agent returns wrong digests and wrong task outputs.
+    WrongOutput,
+    /// The agent returns an output that differs from the one it signs.
     Forge,
-    /// It has another context, until that is reloaded.
+    /// The agent uses a wrong context until the context is reloaded.
     WrongContext,
-    /// Its host stamps answers before their questions.
+    /// The agent's host backdates each answer to before its question.
     Paradox,
 }
 
-/// `POST /v1/harness/conflicts`.
+/// Request body of `POST /v1/harness/conflicts`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Plant {
-    /// Those of these agents that the node hosts misbehave, or no longer.
+pub enum Injection {
+    /// Sets or clears a fault on the listed agents. Agents on other nodes are ignored.
     Fault { agents: Vec<AgentId>, fault: Option<Fault> },
-    /// The node reports this of these agents, true or not.
+    /// Makes the node report an observation about the listed agents, whether or not it is true.
     Suspicion { agents: Vec<AgentId>, observation: Observation },
-    /// The node, which coordinates the sector, logs these as if it had examined them.
+    /// Makes the node log these conflicts without verifying them. The node must be the sector's coordinator.
     Conflicts { sector: SectorId, conflicts: Vec<Conflict> },
 }

@@ -1,26 +1,27 @@
-//! `/v1/heal`: what was found in a part of the mesh, and what was done about it.
+//! `/v1/heal`: checks a part of the mesh, repairs it where possible and reports each step.
 
 use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_core::order::Order;
 use mesh30k_ledger::types::Scope;
+use mesh30k_types::command::OperatorCommand;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What an operator signs for `POST /v1/heal`.
+/// The command that an operator signs for `POST /v1/heal`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct HealOrder {
+pub struct HealCommand {
     pub scope: Scope,
-    /// Random: each order is obeyed once, and two of one millisecond are two.
+    /// Random value that makes the command unique. Nodes deduplicate commands, so without it a second command in the
+    /// same millisecond would be dropped.
     pub nonce: u64,
 }
 
-impl Order for HealOrder {
+impl OperatorCommand for HealCommand {
     const KIND: &'static str = "heal";
 }
 
-/// Whether healing `target` may close this breaker.
+/// Returns true if healing `target` may close the circuit breaker of scope `breaker`.
 #[must_use]
 pub fn is_within(breaker: Scope, target: Scope) -> bool {
     match (breaker, target) {
@@ -30,17 +31,18 @@ pub fn is_within(breaker: Scope, target: Scope) -> bool {
     }
 }
 
-/// Answer to `POST /v1/heal` and `GET /v1/heal/{scope}`.
+/// Response of `POST /v1/heal` and `GET /v1/heal/{scope}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct HealReport {
     pub steps: Vec<HealStep>,
-    /// Breakers whose probe held. Closing each takes an order of its own, so their steps are `planned`.
+    /// Circuit breakers that passed their probe and can be closed. Closing one needs a separate signed command, so its
+    /// step is reported as `planned`.
     pub closable: Vec<Scope>,
-    /// Hosts and quarantined agents beyond what one run asks.
-    pub unasked: usize,
+    /// Number of hosts and quarantined agents left unchecked because of the per-run limit.
+    pub unchecked: usize,
 }
 
-/// One thing that was looked at.
+/// One check or repair.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HealStep {
     pub action: HealAction,
@@ -50,42 +52,42 @@ pub struct HealStep {
     pub detail: String,
 }
 
-/// What a step is about.
+/// The kind of check or repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum HealAction {
-    /// A host.
+    /// Probe a host.
     Probe,
-    /// An agent's state and log.
+    /// Verify an agent's checkpoint (state and log).
     Checkpoint,
-    /// An agent's program.
+    /// Restart an agent's program.
     Restart,
-    /// A sector's coordinator.
+    /// Replace a sector's coordinator.
     Replace,
-    /// A cluster, to a lead that lives.
+    /// Reassign a cluster to a healthy cluster lead.
     Move,
-    /// A quarantined agent's context.
+    /// Reload a quarantined agent's context.
     Sync,
-    /// A breaker.
+    /// Reset a circuit breaker.
     Reset,
 }
 
-/// What came of a step.
+/// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum HealOutcome {
-    /// There was nothing to do.
-    Well,
+    /// No repair was needed.
+    Healthy,
     Planned,
-    Mended,
-    /// A person wants it as it is.
+    Repaired,
+    /// Left unchanged because an operator set this state deliberately.
     Skipped,
-    /// It needs a person.
+    /// Needs manual intervention.
     Failed,
 }
 
 impl HealStep {
-    /// A step of these parts.
+    /// Creates a step.
     #[must_use]
     pub fn new(
         action: HealAction,
@@ -98,7 +100,7 @@ impl HealStep {
 }
 
 impl HealReport {
-    /// Steps with this outcome.
+    /// Returns the number of steps with the given outcome.
     #[must_use]
     pub fn count(&self, outcome: HealOutcome) -> usize {
         self.steps.iter().filter(|step| step.outcome == outcome).count()
@@ -107,8 +109,14 @@ impl HealReport {
 
 impl fmt::Display for HealReport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use HealOutcome::{Failed, Mended, Planned, Skipped, Well};
-        let all = [(Well, "well"), (Planned, "planned"), (Mended, "mended"), (Skipped, "skipped"), (Failed, "failed")];
+        use HealOutcome::{Failed, Healthy, Planned, Repaired, Skipped};
+        let all = [
+            (Healthy, "healthy"),
+            (Planned, "planned"),
+            (Repaired, "repaired"),
+            (Skipped, "skipped"),
+            (Failed, "failed"),
+        ];
         let some = all.into_iter().filter(|(outcome, _)| self.count(*outcome) > 0);
         out.write_str(&Vec::from_iter(some.map(|(outcome, word)| format!("{} {word}", self.count(outcome)))).join(", "))
     }
@@ -119,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn healing_a_sector_closes_nothing_beside_or_above_it() {
+    fn healing_sector_closes_only_breakers_inside_it() {
         let closes = |breaker: &str| is_within(breaker.parse().unwrap(), "sector:1".parse().unwrap());
         assert_eq!(["cluster:1-2", "sector:1"].map(closes), [true; 2]);
         assert_eq!(["cluster:2-1", "sector:2", "global"].map(closes), [false; 3]);

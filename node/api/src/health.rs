@@ -1,26 +1,26 @@
-//! `GET /v1/health`: the mode, the breakers, and what failed.
+//! `GET /v1/health`: the operating mode, circuit breakers and detected failures.
 
-use mesh30k_core::health::{BreakerState, Mode};
 use mesh30k_ledger::types::{AgentId, NodeId, Scope, SectorId, TimeMs};
+use mesh30k_membership_core::health::{BreakerState, Mode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The health of the mesh as the node that is asked sees it.
+/// The health of the mesh as seen by the queried node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HealthReport {
-    /// None while the mesh forms.
+    /// The operating mode. Absent while the mesh is forming.
     pub mode: Option<Mode>,
-    /// Agents that count for the mode.
+    /// Number of agents considered when computing the mode.
     pub counted: u32,
-    /// Of them, those whose host is there.
+    /// Number of those agents whose host is up.
     pub active: u32,
-    /// Those that are not closed, the widest first.
+    /// Circuit breakers that are not closed, widest scope first.
     pub breakers: Vec<BreakerRow>,
-    /// Sectors of which no coordinator is heard.
-    pub silent: Vec<SectorId>,
-    /// Hosts that are confirmed down, the first 256.
+    /// Sectors with no responsive coordinator.
+    pub unresponsive: Vec<SectorId>,
+    /// Hosts that are confirmed down (at most 256).
     pub down: Vec<NodeId>,
-    /// Agents that are suddenly slow and routed around, the first 256.
+    /// Agents that suddenly became slow (at most 256). Work is routed to other agents instead.
     pub slow: Vec<AgentId>,
 }
 
@@ -30,8 +30,8 @@ pub struct BreakerRow {
     pub scope: Scope,
     pub state: BreakerState,
     pub since: TimeMs,
-    /// When the operator's order ends.
+    /// Expiry of the operator's override, if there is one.
     pub until: Option<TimeMs>,
     pub reason: String,
-    pub is_by_hand: bool,
+    pub is_manual: bool,
 }

@@ -1,35 +1,40 @@
-//! A node's local HTTP API: what travels over it, as JSON, and a client.
+//! JSON request and response types of a node's local HTTP API.
 //!
-//! A module is named as the path it belongs to: what `GET /v1/status` answers is in [`status`], what `GET /v1/mesh/tree` answers in
-//! [`mesh`]. Paths without a module answer with the ledger's own types. Whoever wants something done rather than a path asked finds
-//! it in [`client`]: sign and submit transactions, start events, have tasks done.
+//! Every node serves this API on a loopback address, by default `127.0.0.1:7400`. The server, the CLI and the test
+//! tools all use the types in this crate, and the OpenAPI description at `/v1/openapi.json` is generated from them. The
+//! `mesh30k-client` crate provides a blocking client.
+//!
+//! - Request and response types are in a module named after their route: [`status`] for `GET /v1/status`, [`mesh`] for
+//!   `GET /v1/mesh/tree`, and so on. Routes without a module return the ledger's own types.
+//! - Every error response is an RFC 9457 [`problem::Problem`].
+//!
+//! Field names end with their unit, such as `_ms`, `_us`, `_ppm` (parts per million) or `_uftns` (millionths of an
+//! FTNS). T is the target time of an event: the instant at which its agents act together.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod accounts;
 pub mod agents;
+pub mod alerts;
 pub mod auctions;
 pub mod blocks;
 pub mod carbon;
 pub mod claims;
-pub mod client;
-mod clock;
 pub mod conflicts;
 pub mod contributions;
 pub mod councils;
 pub mod earnings;
 pub mod escrows;
+pub mod event_log;
 pub mod events;
 pub mod freezes;
 pub mod harness;
 pub mod heal;
 pub mod health;
-pub mod journal;
 pub mod listings;
 pub mod live;
 pub mod mesh;
 pub mod modules;
 pub mod nodes;
-pub mod offices;
 pub mod orders;
 pub mod parameters;
 pub mod problem;
@@ -38,13 +43,13 @@ pub mod purchases;
 pub mod quotas;
 pub mod report;
 pub mod reserve;
+pub mod roles;
 pub mod schedules;
 pub mod stakes;
 pub mod status;
 pub mod tasks;
 pub mod tokens;
 pub mod transactions;
-pub mod troubles;
 pub mod validators;
 pub mod why;
 pub mod work;

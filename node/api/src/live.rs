@@ -1,13 +1,15 @@
-//! `GET /v1/live`: the node as it changes, for whoever watches it: server-sent events, each a whole state, so that who missed some
-//! needs only the next. What a message holds can also be asked for, at the path that is named with it.
+//! `GET /v1/live`: a stream of server-sent events with the node's current state.
 //!
-//! | event | data | when |
+//! Each message is a full snapshot, so a client that missed messages only needs the next one. The same data is
+//! available from the routes named in the field docs.
+//!
+//! | event | data | sent |
 //! |---|---|---|
-//! | `state` | [`LiveState`] | each second |
-//! | `mesh` | [`LiveMesh`] | when it changed, each second at most; above 15,000 agents more rarely |
-//! | `events` | the newest rows of `GET /v1/events` | when they changed |
+//! | `state` | [`LiveState`] | every second |
+//! | `mesh` | [`LiveMesh`] | on change, at most once per second; less often above 15,000 agents |
+//! | `events` | the newest rows of `GET /v1/events` | on change |
 //!
-//! Around an instant T that the node knows of it says nothing for 2.5 s: whoever watches must not disturb those who act.
+//! The stream pauses for 2.5 s around each known target time T, so that viewers do not take CPU time from agents.
 
 use mesh30k_ledger::types::{AgentClass, NodeId};
 use schemars::JsonSchema;
@@ -15,12 +17,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::AccountRow;
 use crate::earnings::Earnings;
+use crate::event_log::Change;
 use crate::events::EventReport;
-use crate::journal::Change;
 use crate::proposals::ProposalRow;
 use crate::status::Status;
 
-/// One server-sent event: its name, and the JSON of its data.
+/// One server-sent event: its name and its JSON data.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "event", content = "data", rename_all = "snake_case")]
 pub enum LiveMessage {
@@ -29,93 +31,97 @@ pub enum LiveMessage {
     Events(Vec<EventReport>),
 }
 
-/// Event `state`.
+/// Data of the `state` event.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LiveState {
-    /// Mesh time when this was composed, microseconds since the Unix epoch.
+    /// Mesh time at which this snapshot was taken, in microseconds since the Unix epoch.
     pub now_us: i64,
-    /// How far this node's mesh time may be off, microseconds; none before it was first compared with others.
+    /// Error bound of this node's mesh time, in microseconds. Absent before the first clock synchronisation.
     pub clock_bound_us: Option<u64>,
-    /// The next instant T that this node has heard of, mesh time.
+    /// The next target time T known to this node, in microseconds of mesh time.
     pub next_target_us: Option<i64>,
-    /// `GET /v1/status`.
+    /// Same as `GET /v1/status`.
     pub status: Status,
-    /// The newest changes of state.
-    pub journal: Vec<Change>,
-    /// Transactions that became final here since the node started.
+    /// The newest entries of the event log.
+    pub event_log: Vec<Change>,
+    /// Number of transactions finalised since the node started.
     pub transactions: u64,
-    /// `GET /v1/earnings`, once the node is registered.
+    /// Same as `GET /v1/earnings`. Absent until the node is registered.
     pub earnings: Option<Earnings>,
-    /// Those of `GET /v1/proposals` that are not settled, the newest last.
+    /// The unsettled proposals from `GET /v1/proposals`, newest last.
     pub proposals: Vec<ProposalRow>,
-    /// `GET /v1/accounts/{id}` of the node's own account, once it has one.
+    /// Same as `GET /v1/accounts/{id}` for the node's own account. Absent until the account exists.
     pub account: Option<AccountRow>,
 }
 
-/// Event `mesh`. Every list is in the order of the [layout](crate::mesh::MeshLayout).
+/// Data of the `mesh` event. Every list follows the order of the [layout](crate::mesh::MeshLayout).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LiveMesh {
-    /// Version of that layout; another one means: ask `GET /v1/mesh/layout` again.
+    /// Version of the layout. When it changes, fetch `GET /v1/mesh/layout` again.
     pub layout: String,
-    /// One character an agent, see [`Cell::letter`].
+    /// One character per agent; see [`Cell::letter`].
     pub cells: String,
-    /// How each sector is known here.
+    /// For each sector, the level of detail available on this node.
     pub sources: Vec<Source>,
-    /// Who coordinates each sector, where known.
+    /// The coordinator of each sector, if known.
     pub coordinators: Vec<Option<NodeId>>,
-    /// Who leads each cluster, where known.
+    /// The lead of each cluster, if known.
     pub leads: Vec<Option<NodeId>>,
-    /// Delays by class in the sectors that are known agent by agent.
+    /// Latency per agent class. Covers only sectors with per-agent data on this node.
     pub classes: Vec<ClassDelayRow>,
 }
 
-/// How much a node knows of a sector.
+/// How much a node knows about a sector's agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// Each agent.
+    /// The state of each agent.
     Copy,
-    /// How many agents of each cluster are in which state: the cells of a cluster are in that order, and not those of its agents.
+    /// Only the number of agents in each state, per cluster. The characters in `cells` are then grouped by state and do
+    /// not identify individual agents.
     Summary,
     Nothing,
 }
 
-/// How long it takes to reach the agents of a class and have something worked off.
+/// Latency of one agent class: network delay plus processing time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClassDelayRow {
     pub class: AgentClass,
     pub agents: u64,
-    /// Median, microseconds.
+    /// Median, in microseconds.
     pub p50_us: u64,
-    /// 95th percentile, microseconds.
+    /// 95th percentile, in microseconds.
     pub p95_us: u64,
 }
 
-/// An agent in one character.
+/// An agent's state and latency, encoded as one character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cell {
-    /// Never reported.
+    /// The agent has never reported.
     Silent,
     Offline,
-    /// Kept apart from the others.
+    /// The agent is in quarantine.
     Quarantined,
     Frozen,
-    /// Works, and needs about so long; 0 when that was not measured yet.
+    /// The agent is active, with a latency of about `z_us`. Zero means not measured yet.
     Active {
         z_us: u64,
     },
-    /// The same, but too slowly for machine work.
+    /// Like `Active`, but above the latency limit for non-human agents.
     Degraded {
         z_us: u64,
     },
 }
 
-/// Letters there are for delays.
+/// Number of latency levels, one letter each.
 const LEVELS: u8 = 16;
 
 impl Cell {
-    /// `.` silent, `!` offline, `?` quarantined, `*` frozen, `-` active and not measured yet; `A` to `P` active, `a` to `p` degraded:
-    /// `A` needs less than a millisecond, each next letter up to twice as long as the one before.
+    /// Returns the cell's character.
+    ///
+    /// `.` means never reported, `!` offline, `?` quarantined, `*` frozen, and `-` active but not measured yet. `A` to
+    /// `P` are active and `a` to `p` degraded. The letter encodes latency on a log scale: `A` is below 1 ms, `B` below
+    /// 2 ms, `C` below 4 ms, and so on.
     #[must_use]
     pub fn letter(self) -> char {
         let level = |z_us: u64| {
@@ -139,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_say_how_long_an_agent_needs() {
+    fn letters_encode_latency_level() {
         let letters: String = [0, 999, 1_000, 1_999, 2_000, 500_000, 8_191_000, 16_384_000, u64::MAX]
             .map(|z_us| Cell::Active { z_us }.letter())
             .iter()

@@ -1,19 +1,22 @@
-//! `/v1/mesh`: sectors, clusters and agents, and what the impedance registry knows of them.
+//! `/v1/mesh`: sectors, clusters and agents. Status and latency come from each sector's agent registry.
 
-use mesh30k_core::attached::{AgentName, Skill};
-use mesh30k_core::registry::{Bottleneck, EnergySource, Extreme};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
+use mesh30k_membership_core::agent_state::EnergySource;
+use mesh30k_membership_core::impedance::Bottleneck;
+use mesh30k_membership_core::registry::Extreme;
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::freezes::FreezeRow;
 
-/// `GET /v1/mesh/tree`.
+/// Response of `GET /v1/mesh/tree`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MeshTree {
-    /// Sectors in order of their id.
+    /// Sectors, sorted by id.
     pub sectors: Vec<SectorRow>,
-    /// What stands still.
+    /// Active freezes.
     #[serde(default)]
     pub freezes: Vec<FreezeRow>,
 }
@@ -22,15 +25,15 @@ pub struct MeshTree {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SectorRow {
     pub sector: SectorId,
-    /// Voters of its Raft group.
+    /// Voters of the sector's Raft group.
     pub voters: Vec<NodeId>,
-    /// Its coordinator (the group's leader), when known.
+    /// The sector's coordinator (the Raft leader), if known.
     pub coordinator: Option<NodeId>,
-    /// Raft term of that leadership.
+    /// Raft term of the coordinator.
     pub term: u64,
-    /// Agents placed in it by the ledger.
+    /// Number of agents assigned to the sector on the ledger.
     pub agents: usize,
-    /// Agents its registry calls active.
+    /// Number of active agents according to the registry.
     pub active: usize,
     pub clusters: Vec<ClusterRow>,
 }
@@ -39,20 +42,21 @@ pub struct SectorRow {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterRow {
     pub cluster: ClusterId,
-    /// Node that leads it under a lease.
+    /// The cluster lead, which holds the cluster's lease.
     pub lead: Option<NodeId>,
-    /// Node named to take over.
+    /// The node designated to take over if the cluster lead fails.
     pub deputy: Option<NodeId>,
-    /// Agents in it.
+    /// Number of agents in the cluster.
     pub agents: usize,
 }
 
-/// `GET /v1/mesh/layout`: which agent is where. It changes only when agents, hosts or clusters come and go.
+/// Response of `GET /v1/mesh/layout`: the placement of all agents. It changes only when agents, hosts or clusters are
+/// added or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MeshLayout {
-    /// Another layout has another version.
+    /// Opaque version that changes whenever the layout changes.
     pub version: String,
-    /// In order of their id.
+    /// Sectors, sorted by id.
     pub sectors: Vec<SectorLayout>,
 }
 
@@ -63,14 +67,14 @@ pub struct SectorLayout {
     pub clusters: Vec<ClusterLayout>,
 }
 
-/// One cluster of the layout. The three lists are equally long.
+/// One cluster of the layout. `agents`, `classes` and `hosts` have the same length.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterLayout {
     pub cluster: ClusterId,
     pub agents: Vec<AgentId>,
-    /// A letter for the class of each.
+    /// One class letter per agent.
     pub classes: String,
-    /// The node that hosts each.
+    /// The host of each agent.
     pub hosts: Vec<NodeId>,
 }
 
@@ -79,19 +83,19 @@ pub struct ClusterLayout {
 pub struct AgentRow {
     pub agent: AgentId,
     pub class: AgentClass,
-    /// The node that hosts it.
+    /// The node that hosts the agent.
     pub host: NodeId,
-    /// Where it is placed.
+    /// The agent's cluster.
     pub cluster: ClusterId,
-    /// Impedance score, 0 (instant) to 1000; none before its first report.
+    /// Impedance score, from 0 (fastest) to 1000. Absent before the agent's first report.
     pub score: Option<u32>,
     /// Median one-way delay in microseconds, as last reported.
     pub one_way_us_p50: Option<u64>,
     /// Median processing time in microseconds, as last reported.
     pub processing_us_p50: Option<u64>,
-    /// State in the registry's words.
+    /// The agent's state in the registry, such as `active` or `offline`.
     pub state: String,
-    /// True when a freeze covers it.
+    /// True if a freeze covers the agent.
     pub frozen: bool,
 }
 
@@ -99,32 +103,33 @@ pub struct AgentRow {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FoundRow {
     pub agent: AgentId,
-    /// What its owner calls it, if it is attached.
+    /// The name given by the owner, if the agent is attached.
     pub name: Option<AgentName>,
     pub class: AgentClass,
     pub host: NodeId,
-    /// Where it is placed.
+    /// The agent's cluster.
     pub cluster: ClusterId,
-    /// What it can do.
+    /// Names of the agent's capabilities.
     pub capabilities: Vec<String>,
-    /// Impedance score, 0 (instant) to 1000.
+    /// Impedance score, from 0 (fastest) to 1000.
     pub score: u16,
-    /// Its impedance, microseconds.
+    /// Impedance, in microseconds.
     pub z_us: u64,
-    /// Share of successes in the last hour, parts per million.
+    /// Success rate over the last hour, in parts per million.
     pub reliability_ppm: u32,
-    /// How much its impedance changes from report to report, parts per million.
+    /// Variability of the impedance: the 95th percentile of its relative change between consecutive reports, in parts
+    /// per million.
     pub drift_ppm: u32,
-    /// Price of a unit of its work, micro-FTNS.
+    /// Price per unit of work, in uFTNS.
     pub price_uftns: u64,
-    /// Where its host is.
+    /// Region of the agent's host.
     pub region: Region,
-    /// What feeds it.
+    /// The agent's energy source.
     pub energy: EnergySource,
 }
 
 impl FoundRow {
-    /// Of an attached agent, which has one.
+    /// Returns the agent's skill. Only attached agents have one.
     #[must_use]
     pub fn skill(&self) -> Option<Skill> {
         self.capabilities.iter().find_map(|word| word.parse().ok())
@@ -135,58 +140,58 @@ impl FoundRow {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StatisticsRow {
     pub scope: Scope,
-    /// Agents with a seat on the ledger.
+    /// Number of agents registered on the ledger.
     pub agents: u32,
     pub active: u32,
-    /// Too slow for machine work.
+    /// Number of agents above the latency limit for non-human agents.
     pub degraded: u32,
-    /// Gone, silent, or never reported.
+    /// Number of agents that are down, have stopped reporting or have never reported.
     pub offline: u32,
-    /// Kept apart.
+    /// Number of agents in quarantine.
     pub quarantined: u32,
-    /// Paused.
+    /// Number of frozen agents.
     pub frozen: u32,
-    /// Mean score of the machines.
+    /// Mean impedance score of the non-human agents.
     pub mean_score: Option<u64>,
-    /// Median impedance of the machines, microseconds; of merged sketches, as the next.
+    /// Median impedance of the non-human agents, in microseconds, estimated by merging quantile sketches.
     pub z_p50_us: Option<u64>,
-    /// 95th percentile of it.
+    /// 95th percentile of the same distribution.
     pub z_p95_us: Option<u64>,
-    /// The machine with the lowest score.
+    /// The non-human agent with the lowest score.
     pub fastest: Option<Extreme>,
-    /// The machine with the highest.
+    /// The non-human agent with the highest score.
     pub slowest: Option<Extreme>,
-    /// The machine with the highest reliability, parts per million.
-    pub healthiest: Option<Extreme>,
-    /// The machine with the lowest.
-    pub sickest: Option<Extreme>,
+    /// The non-human agent with the highest reliability. The value is in parts per million.
+    pub most_reliable: Option<Extreme>,
+    /// The non-human agent with the lowest reliability.
+    pub least_reliable: Option<Extreme>,
 }
 
-/// `GET /v1/mesh/history?agent=` or `?sector=`: an impedance over time, microseconds.
+/// Response of `GET /v1/mesh/history?agent=` or `?sector=`: impedance over time, in microseconds.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryAnswer {
-    /// Mean of the last five minutes; none when nothing was reported, as in the next.
+    /// Mean over the last five minutes. Absent if there were no reports.
     pub now_us: Option<u64>,
-    /// Mean of the last hour.
+    /// Mean over the last hour.
     pub hour_us: Option<u64>,
-    /// Mean of the last day.
+    /// Mean over the last day.
     pub day_us: Option<u64>,
-    /// Mean of the last week.
+    /// Mean over the last week.
     pub week_us: Option<u64>,
-    /// How much slower (positive) the last five minutes are than the last day, parts per million of the day.
+    /// Change of the five-minute mean relative to the daily mean, in parts per million. Positive means slower.
     pub change_ppm: Option<i64>,
-    /// The periods in which something was reported, the oldest first.
+    /// Periods with at least one report, oldest first.
     pub periods: Vec<PeriodRow>,
 }
 
 /// One period of a history.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PeriodRow {
-    /// Its beginning, milliseconds since the Unix epoch.
+    /// Start of the period, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Mean of what was reported in it; of a sector, of its medians.
+    /// Mean of the reported values. For a sector, the mean of its medians.
     pub mean_us: u64,
-    /// The highest; of a sector, of its 95th percentiles.
+    /// Highest reported value. For a sector, the highest of its 95th percentiles.
     pub worst_us: u64,
 }
 
@@ -196,14 +201,14 @@ pub struct SlowRow {
     pub agent: AgentId,
     pub host: NodeId,
     pub cluster: ClusterId,
-    /// Whether tasks go to others because of it.
+    /// True if tasks are routed to other agents because this one is slow.
     pub is_routed_around: bool,
-    /// Its impedance, microseconds.
+    /// Impedance, in microseconds.
     pub z_us: u64,
-    /// The largest part of that,
+    /// The largest component of the impedance.
     pub bottleneck: Bottleneck,
-    /// and how large it is.
+    /// Size of that component, in microseconds.
     pub bottleneck_us: u64,
-    /// Pieces of work that wait at it.
+    /// Number of jobs queued at the agent.
     pub queue_depth: u32,
 }

@@ -1,27 +1,27 @@
-//! The task modules that ship with every node: `POST /v1/tasks/dispatch` takes them by name. A test keeps the binaries true to their
-//! text in `node/execution/modules/`.
+//! Built-in WebAssembly task modules, which `POST /v1/tasks/dispatch` accepts by name. A test checks that the binaries
+//! match their sources in `node/tasks/sandbox/modules/`.
 
-/// A module that comes with the node.
+/// A task module that ships with every node.
 #[derive(Debug)]
 pub struct Builtin {
-    /// Its name, as `mesh30k task run NAME` takes it.
+    /// The name to use in `mesh30k task run NAME`.
     pub name: &'static str,
     /// The WebAssembly binary.
     pub wasm: &'static [u8],
 }
 
 static BUILTINS: [Builtin; 2] = [
-    Builtin { name: "hello", wasm: include_bytes!("../../execution/modules/hello.wasm") },
-    Builtin { name: "carbon_aggregate", wasm: include_bytes!("../../execution/modules/carbon_aggregate.wasm") },
+    Builtin { name: "hello", wasm: include_bytes!("../../tasks/sandbox/modules/hello.wasm") },
+    Builtin { name: "carbon_aggregate", wasm: include_bytes!("../../tasks/sandbox/modules/carbon_aggregate.wasm") },
 ];
 
-/// All shipped modules.
+/// Returns all built-in modules.
 #[must_use]
 pub fn builtins() -> &'static [Builtin] {
     &BUILTINS
 }
 
-/// The shipped module of that name.
+/// Returns the built-in module with the given name.
 #[must_use]
 pub fn builtin(name: &str) -> Option<&'static Builtin> {
     BUILTINS.iter().find(|module| module.name == name)

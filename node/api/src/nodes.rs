@@ -1,34 +1,34 @@
-//! `GET /v1/mesh/nodes`: the nodes of the ledger, each asked for its version.
+//! `GET /v1/mesh/nodes`: the registered nodes and their self-reported software versions.
 
 use mesh30k_ledger::types::{AccountId, NodeId, Region, SectorId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One node.
+/// A registered node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NodeRow {
     pub node: NodeId,
-    /// Its libp2p identity.
+    /// The node's libp2p peer id.
     pub peer_id: String,
     pub account: AccountId,
     pub region: Region,
-    /// None while it hosts no agents.
+    /// The node's sector. Absent if it hosts no agents.
     pub sector: Option<SectorId>,
     pub agents: usize,
-    /// Whether validators could dial it; else it is behind a router.
+    /// True if validators could dial the node. False means that it is behind NAT.
     pub is_reachable: bool,
-    /// Of its program, by its own word; none when it did not answer.
+    /// Self-reported software version. Absent if the node did not respond.
     pub version: Option<String>,
 }
 
 impl NodeRow {
-    /// How it is reached, in words.
+    /// Returns the node's reachability as display text.
     #[must_use]
     pub const fn reach(&self) -> &'static str {
         match (&self.version, self.is_reachable) {
             (None, _) => "no answer",
             (Some(_), true) => "direct",
-            (Some(_), false) => "behind a router",
+            (Some(_), false) => "behind NAT",
         }
     }
 }

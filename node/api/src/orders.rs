@@ -1,15 +1,15 @@
-//! `/v1/orders`: what was ordered of whom.
+//! `/v1/orders`: market orders.
 
 use mesh30k_ledger::features::escrow::Escrow;
 use mesh30k_ledger::features::market::OrderRecord;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/orders/{id}`.
+/// Response of `GET /v1/orders/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OrderAnswer {
-    /// What was ordered of whom.
+    /// The market order.
     pub order: OrderRecord,
-    /// Where its money is.
+    /// The escrow that holds the order's payment.
     pub escrow: Escrow,
 }

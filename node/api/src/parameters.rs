@@ -1,4 +1,4 @@
-//! `/v1/parameters`: what votes may change.
+//! `/v1/parameters`: the parameters that governance votes can change.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 /// One row of `GET /v1/parameters`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ParameterRow {
-    /// Its name; the unit is in it.
+    /// Parameter name, which includes the unit.
     pub name: String,
-    /// Value in force.
+    /// Current value.
     pub value: u64,
-    /// Least value a vote may set.
+    /// Minimum value that a vote may set.
     pub min: u64,
-    /// Greatest value a vote may set.
+    /// Maximum value that a vote may set.
     pub max: u64,
 }

@@ -1,4 +1,4 @@
-//! What every path answers when it refuses.
+//! Error responses, shared by all routes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,36 +6,36 @@ use serde::{Deserialize, Serialize};
 /// RFC 9457 problem details, the body of every error.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
-    /// The kind of problem: a stable path, at which the node explains it.
+    /// Problem type, as a stable URL path. The node serves an explanation at this path.
     #[serde(rename = "type")]
     pub kind: String,
-    /// One line for people.
+    /// Short human-readable summary.
     pub title: String,
     /// HTTP status.
     pub status: u16,
-    /// One sentence a person can act on.
+    /// Human-readable description of this error and, where possible, how to fix it.
     pub detail: String,
 }
 
-/// Kind of the problem that an event means nobody.
-pub const NOBODY: &str = "/problems/nobody";
+/// Problem type: no agent matches the event's filters.
+pub const NO_AGENTS_MATCH: &str = "/problems/no-agents-match";
 
-/// Kind of the problem that a token is missing.
+/// Problem type: the required token is missing.
 pub const UNAUTHORIZED: &str = "/problems/unauthorized";
 
-/// Kind of the problem of a node that starts.
+/// Problem type: the node is starting.
 pub const STARTING: &str = "/problems/starting";
 
-/// What every path but `/healthz` answers while the node starts, with status 503.
+/// The 503 response sent while the node is starting. It applies to every route except `/healthz`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StartingAnswer {
-    /// Problem details as of every other refusal.
+    /// The standard problem details.
     #[serde(flatten)]
     pub problem: Problem,
-    /// `starting`.
+    /// Always `starting`.
     pub state: String,
-    /// What it does now, in words.
-    pub doing: String,
-    /// How long it has been starting, milliseconds.
-    pub for_ms: u64,
+    /// Description of the current startup step.
+    pub step: String,
+    /// Time since startup began, in milliseconds.
+    pub elapsed_ms: u64,
 }

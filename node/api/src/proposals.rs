@@ -1,4 +1,4 @@
-//! `/v1/proposals`: what is voted on.
+//! `/v1/proposals`: governance proposals and votes.
 
 use mesh30k_ledger::types::{AccountId, TimeMs, Uftns};
 use schemars::JsonSchema;
@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 /// One row of `GET /v1/proposals`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ProposalRow {
-    /// Its number.
+    /// Proposal number.
     pub proposal: u64,
-    /// In the spec's words: Active, Succeeded, Queued, Executed, Defeated, Vetoed, Failed.
+    /// One of `Active`, `Succeeded`, `Queued`, `Executed`, `Defeated`, `Vetoed` or `Failed`.
     pub status: String,
-    /// One line saying what it is for.
+    /// One-line title.
     pub title: String,
-    /// What it would change, as `name: old -> new`.
+    /// The proposed changes, each as `name: old -> new`.
     pub changes: Vec<String>,
-    /// Voting power for it.
+    /// Voting power in favour.
     pub yes: u64,
-    /// Against it.
+    /// Voting power against.
     pub no: u64,
     pub abstain: u64,
-    /// Against it with veto.
+    /// Voting power against, with veto.
     pub veto: u64,
-    /// All voting power in the snapshot.
+    /// Total voting power, according to the snapshot taken for this proposal.
     pub total: u64,
     /// Block time at which voting ends.
     pub voting_ends: TimeMs,
-    /// Why it was defeated or failed, in words.
+    /// Human-readable reason why the proposal was defeated or failed.
     pub reason: Option<String>,
 }
 
@@ -36,6 +36,6 @@ pub struct BallotRow {
     pub account: AccountId,
     /// `yes`, `no`, `abstain` or `no-with-veto`.
     pub choice: String,
-    /// Before the cap.
+    /// Voting power before the per-voter cap is applied.
     pub weight_uftns: Uftns,
 }

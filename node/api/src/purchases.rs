@@ -1,24 +1,27 @@
-//! `/v1/purchases`: work of attached agents that a node buys from its own account, for whoever has a token that may spend.
+//! `/v1/purchases`: a node buys work from attached agents with its own account, on behalf of a client whose token
+//! allows spending.
 
-use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, TxId, Uftns};
+use mesh30k_tasks_core::attached::Usage;
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `POST /v1/purchases`. The cheapest agent that is as wanted sets the most that is paid.
+/// Request body of `POST /v1/purchases`. The cheapest matching agent sets the maximum price.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PurchaseRequest {
-    /// Only from agents with this skill.
+    /// Buy only from agents with this skill.
     pub skill: Option<Skill>,
-    /// Only from agents of this name.
+    /// Buy only from agents with this name.
     pub name: Option<AgentName>,
     pub input: String,
-    /// An idempotency key: a request that repeats it is answered with the first one's purchase.
+    /// Idempotency key. A request that repeats it returns the original purchase.
     pub request_id: Option<String>,
 }
 
-/// Answer to `POST /v1/purchases` and `GET /v1/purchases/{id}`.
+/// Response to `POST /v1/purchases` and `GET /v1/purchases/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PurchaseRow {
     pub id: Hash,
@@ -26,7 +29,7 @@ pub struct PurchaseRow {
     pub state: PurchaseState,
 }
 
-/// How far a purchase has come.
+/// The state of a purchase.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub enum PurchaseState {
@@ -35,36 +38,36 @@ pub enum PurchaseState {
     Failed { reason: String },
 }
 
-/// Work that was done and paid.
+/// The result of a completed and paid purchase.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Delivery {
     pub output: String,
-    /// Tokens, as a model counted them.
+    /// Token usage, as reported by the model.
     pub usage: Option<Usage>,
     pub bill: Bill,
 }
 
-/// What a purchase cost.
+/// The cost of a purchase.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Bill {
     pub agent: AgentId,
-    /// Price, carbon charge and fees.
+    /// Total of the price, carbon charge and fees.
     pub cost_uftns: Uftns,
     pub energy_mj: u64,
-    /// How that was measured, in words.
+    /// Description of how the energy was measured.
     pub energy_method: String,
     pub carbon_ug: u64,
-    /// The transaction that paid.
+    /// Id of the payment transaction.
     pub payment: TxId,
 }
 
-/// `GET /v1/purchases/budget`: what a token can still buy with.
+/// Response to `GET /v1/purchases/budget`: a token's spending budget.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BudgetAnswer {
-    /// The node's own, which pays.
+    /// The node's account, which pays for purchases.
     pub account: AccountId,
     pub balance_uftns: Uftns,
     pub limit_uftns: Uftns,
-    /// With the most that purchases under way can cost.
+    /// Amount spent, including the maximum cost of purchases in progress.
     pub spent_uftns: Uftns,
 }

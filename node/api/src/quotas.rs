@@ -1,4 +1,4 @@
-//! `/v1/quotas`: how much of a capability accounts may use, and what of it they lend.
+//! `/v1/quotas`: each account's quota per capability, and quota offers and loans.
 
 use mesh30k_ledger::features::quota::{QuotaOffer, QuotaRecord};
 use mesh30k_ledger::types::Hash;
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaOfferRow {
     pub offer: Hash,
-    /// What is offered or lent.
+    /// The offer or loan.
     pub record: QuotaOffer,
 }
 
-/// One capability of `GET /v1/quotas/{account}`.
+/// One row of `GET /v1/quotas/{account}`: the quota for one capability.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaRow {
     pub capability: String,
-    /// As last written; what was used counts in its period only.
+    /// The quota record as last written. Its usage applies only to the period that it names.
     pub record: QuotaRecord,
 }

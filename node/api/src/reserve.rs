@@ -1,20 +1,20 @@
-//! `GET /v1/reserve`: what has to be set aside beside the price of a task's part.
+//! `GET /v1/reserve`: the amount to reserve in addition to the price of a task part.
 
 use mesh30k_ledger::types::Uftns;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/reserve`: what has to be set aside beside the price of a part.
+/// Response of `GET /v1/reserve`: the amount to reserve in addition to the price of a task part.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReserveAnswer {
-    /// In all, at least: less is refused.
+    /// Minimum total. The ledger rejects a smaller reserve.
     pub needed_uftns: Uftns,
-    /// In all, so that hosts whose energy is dirtier than is reckoned with are paid as well.
+    /// Recommended total. It adds a margin for hosts with a higher carbon intensity than estimated.
     pub advised_uftns: Uftns,
-    /// Of it, for the premium on the whole price.
+    /// Amount reserved for the premium, assuming that the task part costs its full price.
     pub premium_uftns: Uftns,
-    /// For the royalty of the module.
+    /// Amount reserved for the WebAssembly module's royalty.
     pub royalty_uftns: Uftns,
-    /// For the footprint that so much work is reckoned to have.
+    /// Amount reserved for the carbon charge, based on estimated emissions.
     pub carbon_uftns: Uftns,
 }

@@ -1,25 +1,25 @@
-//! `/v1/schedules`: payments to come.
+//! `/v1/schedules`: scheduled payments.
 
 use mesh30k_ledger::features::payments::ScheduleRecord;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/schedules?account=&from=`.
+/// Response of `GET /v1/schedules?account=&from=`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SchedulesPage {
-    /// Schedules in order of name; of one account, those it pays and those that pay it.
+    /// Schedules, sorted by id. If `account` is given, only schedules that pay to or from that account.
     pub rows: Vec<ScheduleRow>,
-    /// Where the next page begins; none after the last.
+    /// Cursor for the next page. Absent on the last page.
     pub next: Option<Hash>,
-    /// Block time this was read at.
+    /// Block time at which this data was read.
     pub time: TimeMs,
 }
 
-/// Payments to come.
+/// A payment schedule.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleRow {
     pub schedule: Hash,
-    /// Who pays whom, what and when.
+    /// Payer, payee, amount and timing.
     pub record: ScheduleRecord,
 }

@@ -1,21 +1,21 @@
-//! `/v1/stakes`: what accounts answer with.
+//! `/v1/stakes`: the stake that accounts have bonded.
 
 use mesh30k_ledger::features::staking::BondRecord;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/stakes/{account or node:N}`.
+/// Response of `GET /v1/stakes/{account or node:N}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StakeAnswer {
-    /// What it answers with; nothing when it never bonded.
+    /// The account's stake. Empty if the account never bonded.
     #[serde(flatten)]
     pub stake: StakeRow,
-    /// What it could bond yet.
+    /// Balance that is still available for bonding.
     pub free_uftns: Uftns,
-    /// How long money that is asked back still answers, in ms of block time.
+    /// Unbonding period, in milliseconds of block time. Withdrawn stake can still be slashed during this period.
     pub unbonding_ms: u64,
-    /// Block time this was read at.
+    /// Block time at which this data was read.
     pub time: TimeMs,
 }
 
@@ -23,8 +23,8 @@ pub struct StakeAnswer {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct StakeRow {
     pub account: AccountId,
-    /// Its node, if it has one.
+    /// The account's node, if it has one.
     pub node: Option<NodeId>,
-    /// What it answers with.
+    /// The account's stake.
     pub record: BondRecord,
 }

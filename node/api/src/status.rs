@@ -1,191 +1,190 @@
-//! `GET /v1/status`: how a node is, and what it does for the ledger by itself.
+//! `GET /v1/status`: a node's state and its background jobs.
 
-use mesh30k_core::conflict::ConflictCounts;
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
+use mesh30k_membership_core::conflict::ConflictCounts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::health::HealthReport;
-
+use crate::alerts::Alert;
 use crate::freezes::FreezeRow;
-use crate::report::KeyFigures;
-use crate::troubles::Trouble;
+use crate::health::HealthReport;
+use crate::report::SliSet;
 
-/// `GET /v1/status`.
+/// Response of `GET /v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
-    /// Version of the program.
+    /// Software version.
     pub version: String,
-    /// Name of the chain.
+    /// Chain id.
     pub chain: String,
-    /// Hash of the genesis.
+    /// Genesis hash.
     pub genesis: Hash,
-    /// This node's number on the ledger, once registered.
+    /// This node's id on the ledger. Absent until the node is registered.
     pub node: Option<NodeId>,
-    /// Until then, why its last try to register came to nothing.
+    /// Reason why the last registration attempt failed. Absent once the node is registered.
     pub registration_failure: Option<String>,
-    /// Its libp2p identity.
+    /// The node's libp2p peer id.
     pub peer_id: String,
     /// `validator` or `observer`.
     pub role: String,
-    /// Connected peers.
+    /// Number of connected peers.
     pub peers: usize,
-    /// How others reach it, as they measured it.
+    /// The node's reachability, as measured by other nodes.
     #[serde(default)]
     pub reachability: Reachability,
-    /// What its router does to connections, once that is known.
+    /// NAT type, once detected.
     pub nat: Option<NatKind>,
-    /// Height of the last certified block executed here.
+    /// Height of the last certified block that this node has executed.
     pub final_height: Height,
-    /// Its block time.
+    /// Block time of the block at `final_height`.
     pub final_time: TimeMs,
-    /// The time by the node's own clock.
+    /// Current time on the node's system clock.
     pub clock: TimeMs,
     /// Height of the last block ordered by the validators, as far as this node knows.
     pub ordered_height: Height,
-    /// Which validator leads the global group, when known.
+    /// Leader of the validators' Raft group, if known.
     pub leader: Option<NodeId>,
-    /// Why the chain stands still, when it does.
+    /// Reason why the chain is halted, if it is.
     pub halted: Option<String>,
     #[serde(default)]
     pub protocol: ProtocolRow,
-    /// Room on the disk of the data directory, and whether anything is written.
+    /// Disk space and write state of the data directory.
     pub disk: DiskRow,
-    /// Transactions waiting here.
-    pub pool: usize,
-    /// Agents hosted by this node.
+    /// Number of transactions in this node's mempool.
+    pub mempool: usize,
+    /// Number of agents that this node hosts.
     pub hosted_agents: usize,
-    /// The mode, what failed, and the first 16 breakers that are not closed.
+    /// Operating mode, detected failures, and the first 16 circuit breakers that are not closed.
     #[serde(default)]
     pub health: HealthReport,
-    /// Of the whole mesh, as the sectors' coordinators last told.
+    /// Conflict counts for the whole mesh, as last reported by the coordinators.
     #[serde(default)]
     pub conflicts: ConflictCounts,
-    /// What the node does for the ledger by itself, and when it last did.
-    pub duties: Vec<DutyRow>,
-    /// Of the last 24 hours in this node's own sectors; up to half a minute old.
+    /// The node's background jobs and when each last completed.
+    pub background_jobs: Vec<BackgroundJobRow>,
+    /// SLIs of this node's own sectors over the last 24 hours. Up to 30 seconds old.
     #[serde(default)]
-    pub key_figures: KeyFigures,
-    /// How the delays of the hosted agents come about, in words; empty when nothing is replayed.
+    pub slis: SliSet,
+    /// Description of the simulated network delays on a testnet node. Empty if the node adds no delays.
     pub replay: String,
-    /// All that is wrong with what to do, the worst first; empty when all is well.
+    /// Active alerts with suggested actions, most severe first. Empty if the node is healthy.
     #[serde(default)]
-    pub troubles: Vec<Trouble>,
-    /// What is still missing before the node is ready; empty when ready.
+    pub alerts: Vec<Alert>,
+    /// Reasons why the node is not ready. Empty if it is ready.
     pub not_ready: Vec<String>,
-    /// What somebody should look at although the node serves, such as hosts that are gone; one sentence each.
+    /// Problems that do not affect readiness, such as hosts that are down. One sentence each.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// What stands still.
+    /// Active freezes.
     #[serde(default)]
     pub freezes: Vec<FreezeRow>,
-    /// Resident memory of the process in KiB, its peak.
+    /// Peak resident memory of the process, in KiB.
     pub peak_rss_kib: u64,
 }
 
-/// Which rules the chain follows, and which the node can.
+/// The chain's protocol version and the versions that the node supports.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ProtocolRow {
-    /// The protocol version in force.
+    /// The active protocol version.
     pub version: u64,
-    /// Its first block.
+    /// Height at which that version took effect.
     pub since: Height,
-    /// The newest version that the node runs; below `version`, it has stopped following.
+    /// The newest version that the node supports. If this is below `version`, the node has stopped following the chain.
     pub supported: u64,
-    /// What is voted and waits for validators.
+    /// An approved upgrade that is waiting for validators to signal support.
     pub pending: Option<PendingUpgrade>,
 }
 
-/// How others reach a node.
+/// How other nodes can reach a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Reachability {
-    /// Nobody has tried yet.
+    /// Not tested yet.
     #[default]
     Unknown,
-    /// Others dialled it back.
+    /// Publicly reachable: other nodes have dialled this node successfully.
     Direct,
-    /// Behind a router: through a relay, and over its own connections.
+    /// Behind NAT: reachable through a relay and over its outbound connections.
     Relayed,
-    /// Only over its own connections.
+    /// Reachable only over its outbound connections.
     Outbound,
 }
 
-/// How a router translates a node's address.
+/// The type of NAT in front of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NatKind {
-    /// Peers see the node's own address.
+    /// No NAT: peers see the node's own address.
     None,
-    /// All peers see the same port.
+    /// Cone NAT: all peers see the same external port.
     Cone,
-    /// Each peer sees another port.
+    /// Symmetric NAT: each peer sees a different external port.
     Symmetric,
 }
 
-/// Room on the disk of a node.
+/// A node's disk space.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DiskRow {
-    /// `writable`, `low`, or `read-only`: then nothing new is written until there is room.
+    /// `writable`, `low` or `read-only`. A read-only node writes nothing new until space is freed.
     pub state: String,
-    /// Room left.
+    /// Free space, in bytes.
     pub free_bytes: u64,
     pub total_bytes: u64,
 }
 
-/// What a node does by itself.
+/// A kind of background job. Each job submits transactions to the ledger automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Duty {
-    /// A voter's word on its sector in a period.
-    Anchor,
-    /// An oracle's word on its grid.
+pub enum BackgroundJob {
+    /// Attestation of a sector's state. Each of the sector's Raft voters submits one per period.
+    Attestation,
+    /// An oracle's report of its grid's carbon intensity.
     Intensity,
-    /// New keys for the host and its agents.
+    /// Rotation of the node's host key and its agents' keys.
     Keys,
 }
 
-impl Duty {
-    /// As a label.
+impl BackgroundJob {
+    /// Returns the name used as a metric label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Anchor => "anchor",
+            Self::Attestation => "attestation",
             Self::Intensity => "intensity",
             Self::Keys => "keys",
         }
     }
 }
 
-/// How far it has come.
+/// The state of a background job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum DutyState {
-    /// There is nothing to do now.
-    Resting,
-    /// It is to be done, or under way.
-    Waiting,
-    /// The ledger has it.
+pub enum BackgroundJobState {
+    /// There is currently nothing to do.
+    Idle,
+    /// Pending or in progress.
+    Pending,
+    /// Recorded on the ledger.
     Done,
-    /// The account can't pay the fee.
+    /// The account cannot pay the fee.
     Unpaid,
-    /// The ledger did not take it in so many tries.
-    GivenUp,
+    /// Abandoned after the maximum number of attempts.
+    Abandoned,
 }
 
-/// A duty as it is shown.
+/// The status of one background job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DutyRow {
-    pub duty: Duty,
-    /// Of what: a sector's number, a zone, a generation of keys.
+pub struct BackgroundJobRow {
+    pub job: BackgroundJob,
+    /// The job's subject: a sector, a grid zone or a key generation.
     pub subject: String,
-    /// How far it has come.
-    pub state: DutyState,
-    /// When it was last done, as far as this node knows; Unix ms.
+    /// The job's state.
+    pub state: BackgroundJobState,
+    /// Time of the last completion known to this node, in Unix milliseconds.
     pub last_done: Option<TimeMs>,
-    /// When it is tried next, if that is known; Unix ms.
+    /// Time of the next attempt, if known, in Unix milliseconds.
     pub next_at: Option<TimeMs>,
-    /// What was done, or why nothing is to be done, in words.
+    /// Human-readable description of the last action, or of why the job is idle.
     pub note: String,
 }

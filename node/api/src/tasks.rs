@@ -1,120 +1,124 @@
-//! `/v1/tasks`: having work done.
+//! `/v1/tasks`: dispatching tasks and reading their state.
 
-use mesh30k_core::attached::{AgentName, Skill, Usage};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_tasks_core::attached::Usage;
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `POST /v1/tasks/dispatch`.
+/// Request body of `POST /v1/tasks/dispatch`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DispatchRequest {
-    /// The escrow that pays.
+    /// The escrow that pays for the task.
     pub escrow: Hash,
-    /// Which part of it.
+    /// Index of the part to run.
     pub part: u32,
-    /// The module's bytes in hexadecimal, or empty when `module_name` names a shipped one.
+    /// The WebAssembly module, in hexadecimal. Empty if `module_name` or `skill` is set.
     #[serde(default)]
     pub module_hex: String,
-    /// A module shipped with the node.
+    /// Name of a built-in module.
     #[serde(default)]
     pub module_name: String,
-    /// In the place of a module: work for an attached agent.
-    pub skill: Option<SkillOrder>,
-    /// Input bytes in hexadecimal; module and input travel together in at most 1 MiB.
+    /// Runs the task on an attached agent with this skill, instead of running a WebAssembly module.
+    pub skill: Option<SkillRequest>,
+    /// The input in hexadecimal. Module and input together may be at most 1 MiB.
     pub input_hex: String,
-    /// Hashes of the inputs of all parts, which show that the escrow pays for this one.
+    /// Input hashes of all parts. They prove that the escrow pays for this input.
     pub inputs: Vec<Hash>,
-    /// The agent that is asked first.
+    /// The agent to try first.
     #[serde(default)]
     pub agent: Option<AgentId>,
 }
 
-/// Which attached agents may do a part.
+/// Selects the attached agents that may run a part.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SkillOrder {
+pub struct SkillRequest {
     pub skill: Skill,
-    /// Only those called so.
+    /// Restricts the choice to agents with this name.
     pub name: Option<AgentName>,
 }
 
-/// Answer to `POST /v1/tasks/dispatch`.
+/// Response of `POST /v1/tasks/dispatch`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct DispatchAnswer {
-    /// Canonical bytes of the signed `TaskReceipt`, in hexadecimal, to put into the release.
+    /// The signed `TaskReceipt` in canonical encoding, as hexadecimal. To pay for this part, include it in an escrow
+    /// release transaction.
     pub receipt_hex: String,
-    /// The output, in hexadecimal. That of an attached agent is sealed: pay, then ask `POST /v1/tasks/unseal`.
+    /// The output in hexadecimal. An attached agent's output is encrypted: pay first, then call `POST
+    /// /v1/tasks/decrypt`.
     pub output_hex: String,
-    /// Who ran it.
+    /// The agent that ran the part.
     pub agent: AgentId,
-    /// On which node.
+    /// The agent's host.
     pub host: NodeId,
     /// Energy in millijoules.
     pub energy_mj: u64,
-    /// How the energy was measured, in words.
+    /// Description of how the energy was measured.
     pub energy_method: String,
-    /// Carbon in micrograms.
+    /// Emissions in micrograms of CO2e.
     pub carbon_ug: u64,
-    /// Time it ran, in microseconds.
+    /// Wall-clock run time, in microseconds.
     pub wall_us: u64,
-    /// Tokens that are charged, of a language model.
+    /// Billed token usage, if the agent is a language model.
     pub usage: Option<Usage>,
 }
 
-/// `POST /v1/tasks/unseal`.
+/// Request body of `POST /v1/tasks/decrypt`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct UnsealRequest {
-    /// The final transaction that paid the part.
+pub struct DecryptRequest {
+    /// Id of the finalised transaction that paid for the part.
     pub release: Hash,
-    /// The output as the dispatch gave it.
-    pub sealed_hex: String,
+    /// The encrypted output from the dispatch response.
+    pub encrypted_hex: String,
 }
 
-/// Answer to `POST /v1/tasks/unseal`.
+/// Response of `POST /v1/tasks/decrypt`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct UnsealAnswer {
-    /// The output whose hash the receipt names, in hexadecimal.
+pub struct DecryptAnswer {
+    /// The decrypted output in hexadecimal. Its hash matches the receipt.
     pub output_hex: String,
 }
 
-/// `GET /v1/tasks/{escrow}`.
+/// Response of `GET /v1/tasks/{escrow}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TaskRow {
-    /// Its escrow.
+    /// The task's escrow.
     pub escrow: Hash,
-    /// Who pays.
+    /// The account that opened and funds the escrow.
     pub opener: AccountId,
-    /// The task, as its opener named it.
+    /// Task id chosen by the opener.
     pub task: Hash,
-    /// Hash of the module.
+    /// Hash of the task's WebAssembly module.
     pub module: Hash,
     /// `open`, `settled` or `refunded`.
     pub status: String,
-    /// Parts in all.
+    /// Total number of parts.
     pub parts: u32,
-    /// Parts paid.
+    /// Number of parts paid.
     pub released_parts: u32,
-    /// What is still locked.
+    /// Amount still locked in the escrow.
     pub locked_uftns: Uftns,
-    /// Block time at which the rest goes back.
+    /// Block time at which the remaining amount is refunded.
     pub release_deadline: TimeMs,
-    /// Parts for which this node holds a receipt, paid or not.
+    /// Indices of the parts that have a receipt on this node, whether paid or not.
     pub receipts: Vec<u32>,
 }
 
-/// One row of `GET /v1/tasks/{escrow}/receipts`: what this node remembers of parts that were done.
+/// One row of `GET /v1/tasks/{escrow}/receipts`: the cached receipt of a completed part.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReceiptRow {
-    /// Which part.
+    /// Index of the part.
     pub part: u32,
-    /// Who did it.
+    /// The agent that ran the part.
     pub agent: AgentId,
-    /// On which node.
+    /// The agent's host.
     pub host: NodeId,
     /// Hash of the input.
     pub input: Hash,
-    /// Canonical bytes of the signed `TaskReceipt`, in hexadecimal.
+    /// The signed `TaskReceipt` in canonical encoding, as hexadecimal.
     pub receipt_hex: String,
 }

@@ -1,52 +1,55 @@
-//! `/v1/tokens`: what lets a program spend from the node's account. Every request carries the owner's token.
+//! `/v1/tokens`: spending tokens. Each lets a program spend from the node's account. Every request requires the owner
+//! token.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use mesh30k_core::attached::AgentName;
 use mesh30k_ledger::types::Uftns;
+use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The file with the owner's token. Clients know its name, so that no answer makes them read another file.
+/// Name of the owner token file. Clients hard-code it, so a malicious server cannot trick them into sending another
+/// file.
 pub const OWNER_TOKEN_FILE: &str = "owner.token";
 
-/// What that file holds.
+/// Contents of the owner token file.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerToken {
-    /// Where the node listens. The token is sent nowhere else: anybody who is asked may name this node's folder as its own.
+    /// The node's API address. Clients send the token only to this address. Otherwise another server could steal the
+    /// token by claiming this node's directory.
     pub api: SocketAddr,
     pub token: String,
 }
 
 impl OwnerToken {
-    /// Whether it may be sent to this URL.
+    /// Returns true if the token may be sent to the given base URL.
     #[must_use]
     pub fn is_for(&self, base: &str) -> bool {
         base == format!("http://{}", self.api) || base == format!("http://localhost:{}", self.api.port())
     }
 }
 
-/// `GET /v1/owner`, open to all: the owner is whoever can read [`OWNER_TOKEN_FILE`].
+/// Response of `GET /v1/owner`, which needs no token. Any user who can read [`OWNER_TOKEN_FILE`] is the owner.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerAnswer {
-    /// Where that file is.
-    pub folder: PathBuf,
+    /// Directory that contains the owner token file.
+    pub directory: PathBuf,
 }
 
-/// `POST /v1/tokens`.
+/// Request body of `POST /v1/tokens`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
     pub name: AgentName,
-    /// The most it ever spends.
+    /// Lifetime spending limit of the token.
     pub limit_uftns: Uftns,
 }
 
-/// Answer to `POST /v1/tokens`.
+/// Response of `POST /v1/tokens`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TokenAnswer {
-    /// Said this once; the node keeps its hash.
+    /// The token. It is returned only once; the node stores only its hash.
     pub token: String,
 }
 
@@ -55,7 +58,7 @@ pub struct TokenAnswer {
 pub struct TokenRow {
     pub name: AgentName,
     pub limit_uftns: Uftns,
-    /// With what is set aside for work that runs.
+    /// Amount spent, including amounts reserved for running work.
     pub spent_uftns: Uftns,
 }
 
@@ -64,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_owners_token_goes_to_its_own_node_only() {
+    fn owner_token_is_sent_only_to_its_node() {
         let owner = OwnerToken { api: ([127, 0, 0, 1], 7400).into(), token: String::new() };
         assert!(owner.is_for("http://127.0.0.1:7400") && owner.is_for("http://localhost:7400"));
         assert!(!owner.is_for("http://127.0.0.1:7401") && !owner.is_for("http://192.0.2.1:7400"));

@@ -1,87 +1,89 @@
-//! `/v1/transactions`: submitting signed transactions, and what came of them.
+//! `/v1/transactions`: submitting signed transactions and reading their results.
 
 use mesh30k_ledger::types::{AccountId, Hash, Height, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Canonical bytes in hexadecimal: a signed transaction or a signed event.
+/// A request body that holds one signed message, such as a transaction or an event.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HexBody {
-    /// The bytes.
+    /// The canonical encoding, as hexadecimal.
     pub hex: String,
 }
 
-/// Answer to a submitted transaction, and `GET /v1/transactions/{id}`.
+/// Response of `POST /v1/transactions` and `GET /v1/transactions/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TransactionRow {
     pub id: Hash,
     /// `unknown`, `accepted`, `ordered` or `final`.
     pub status: String,
-    /// Block it is in.
+    /// Height of the block that contains the transaction.
     pub height: Option<Height>,
-    /// What came of it, once executed: `ok` or the reason of its rejection.
+    /// Result of execution: `ok` or the reason for rejection. Absent before execution.
     pub outcome: Option<String>,
-    /// True when it was executed and not rejected.
+    /// The stable error code, such as `overdrawn`, if the ledger rejected the transaction.
+    pub rejection_code: Option<String>,
+    /// True if the transaction was executed successfully.
     pub succeeded: Option<bool>,
     /// Fee paid.
     pub fee_uftns: Option<Uftns>,
-    /// Ids that its execution made, such as an escrow, a proposal or a node; empty when it made none.
+    /// Ids of the objects that the transaction created, such as an escrow, a proposal or a node.
     #[serde(default)]
     pub created: Vec<String>,
 }
 
-/// A row of `GET /v1/accounts/{id}/history`: a transaction that the account signed, or that paid it.
+/// One row of `GET /v1/accounts/{id}/history`: a transaction sent by the account, or a payment to it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryRow {
     #[serde(flatten)]
     pub transaction: TransactionRow,
-    /// Who signed it.
+    /// The signing account.
     pub account: AccountId,
-    /// What it asked for, such as `transfer`.
+    /// Name of the operation, such as `transfer`.
     pub operation: String,
-    /// What it was to pay, if it is a payment.
+    /// Payment details, if the transaction is a payment.
     pub payment: Option<PaymentRow>,
 }
 
-/// A payment as one of its accounts sees it.
+/// A payment from the point of view of one account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PaymentRow {
-    /// Who is paid; none when the account pays several.
+    /// The recipient. Absent if the account pays several recipients.
     pub to: Option<AccountId>,
-    /// What the account pays or gets in all.
+    /// Total amount that the account sends or receives.
     pub amount_uftns: Uftns,
     pub memo: String,
 }
 
-/// `POST /v1/transactions/batch`: at most as many as a block takes.
+/// Request body of `POST /v1/transactions/batch`. A batch has the same limit on its number of transactions as a block.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BatchBody {
-    /// Canonical bytes of signed transactions in hexadecimal.
+    /// The signed transactions in canonical encoding, as hexadecimal.
     pub hex: Vec<String>,
 }
 
-/// What became of a batch.
+/// Response of `POST /v1/transactions/batch`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchAnswer {
-    /// Transactions that were taken.
+    /// Number of transactions accepted.
     pub accepted: usize,
-    /// Those that were not, with the reason.
+    /// Transactions that were refused, with the reasons.
     pub refused: Vec<RefusedRow>,
-    /// Of those taken, final within `wait_ms`; 0 when nothing was waited for.
-    pub finals: usize,
-    /// Of those final, executed and not rejected.
+    /// Number of accepted transactions that became final within `wait_ms`. Zero if the request did not wait.
+    pub finalised: usize,
+    /// Number of finalised transactions that succeeded.
     pub succeeded: usize,
-    /// The last block that holds one of those final.
+    /// Highest block height among the finalised transactions.
     pub height: Option<Height>,
 }
 
-/// A transaction of a batch that was not taken.
+/// A refused transaction in a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedRow {
-    /// Its place in the batch, from 0.
+    /// Zero-based index in the batch.
     pub index: usize,
-    /// Why, in a sentence.
+    /// Reason for the refusal.
     pub detail: String,
 }

@@ -1,31 +1,31 @@
-//! `/v1/validators`: who validates.
+//! `/v1/validators`: the validator set.
 
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AccountId, Epoch, NodeId, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `GET /v1/validators`.
+/// Response of `GET /v1/validators`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ValidatorsAnswer {
-    /// Counts the sets there were.
+    /// Sequence number of the validator set.
     pub epoch: Epoch,
-    /// Votes that make a block final.
+    /// Number of votes required to finalise a block.
     pub quorum: usize,
-    /// In order of node.
+    /// Validators, sorted by node id.
     pub validators: Vec<ValidatorRow>,
-    /// The nodes that validate from the block after the next on, while a change is under way.
+    /// The next validator set, if a change is in progress. It takes effect two blocks from now.
     pub next: Option<Vec<NodeId>>,
 }
 
-/// One seat.
+/// One validator.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ValidatorRow {
     pub node: NodeId,
-    /// Where its share of the fees goes.
+    /// Account that receives the validator's share of the fees.
     pub account: AccountId,
-    /// What its votes are signed with.
+    /// Public key that verifies the validator's votes.
     pub validator_key: PublicKey,
-    /// What that account has bonded as validator.
+    /// Amount that the account has bonded as validator stake.
     pub bonded_uftns: Uftns,
 }

@@ -1,35 +1,35 @@
-//! `/v1/why`: answers to an operator's questions, with the facts that they rest on.
+//! `/v1/why`: answers to common troubleshooting questions, with the supporting facts.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What every path under `/v1/why` answers. Its texts are for people, and may quote strangers.
+/// Response of every route under `/v1/why`. The strings are human-readable and may contain untrusted text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Explanation {
-    /// The weightiest first; none when nothing is in the way.
+    /// Causes, most important first. Empty if no problem was found.
     pub causes: Vec<Reason>,
-    /// How things stand otherwise; without a cause, the first is the answer.
+    /// Supporting facts. If `causes` is empty, the first fact answers the question.
     pub facts: Vec<Reason>,
-    /// The block or event that all this was read from.
+    /// The block or event that the diagnosis is based on.
     pub source: String,
 }
 
-/// One statement of an explanation.
+/// One cause or fact in a diagnosis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ExplanationReason")]
 pub struct Reason {
     pub text: String,
-    /// A command line that mends it, or shows more.
+    /// A command that fixes the problem or shows more detail.
     pub command: Option<String>,
 }
 
 impl Explanation {
-    /// Adds something that is in the way.
+    /// Adds a cause.
     pub fn cause(&mut self, text: impl Into<String>, command: Option<&str>) {
         self.causes.push(Reason { text: text.into(), command: command.map(str::to_owned) });
     }
 
-    /// Adds something that is not.
+    /// Adds a supporting fact.
     pub fn fact(&mut self, text: impl Into<String>, command: Option<&str>) {
         self.facts.push(Reason { text: text.into(), command: command.map(str::to_owned) });
     }

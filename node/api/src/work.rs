@@ -1,84 +1,86 @@
-//! `/v1/work`: how an attached program takes work and answers it. Every request carries its agent's token.
+//! `/v1/work`: the job protocol for attached programs. Every request requires the agent's token.
 
-use mesh30k_core::attached::{LeaseId, Offer, Usage};
+use mesh30k_tasks_core::attached::{LeaseId, Offer, Usage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of an agent's state, at most.
+/// Maximum size of an agent's state, in bytes.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
 
-/// Answer to `POST /v1/work/next`, which is `null` when nothing came in time.
+/// Response of `POST /v1/work/next`. The response is `null` if no job arrived before the timeout.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Job {
     pub lease: LeaseId,
-    /// The lease is lost so long after the last beat.
+    /// The lease expires this many milliseconds after the last heartbeat.
     pub lease_ms: u64,
-    /// What the agent handed in last; empty at first.
+    /// The agent's most recently saved state. Initially empty.
     pub state: String,
     #[serde(flatten)]
     pub offer: Offer,
 }
 
-/// `POST /v1/work/{lease}/beat`.
+/// Request body of `POST /v1/work/{lease}/heartbeat`: a heartbeat that renews the lease.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Beat {
-    /// Lines for the agent's log, which only its owner reads.
+pub struct HeartbeatRequest {
+    /// Lines to append to the agent's log, which only the owner can read.
     #[serde(default)]
     pub log: String,
 }
 
-/// `POST /v1/work/{lease}/done` and `/ready`.
+/// Request body of `POST /v1/work/{lease}/done` and `/ready`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DoneRequest {
     pub output: String,
-    /// Of a language model.
+    /// Token usage, if the agent is a language model.
     pub usage: Option<Usage>,
 }
 
-/// Answer to `POST /v1/work/{lease}/ready`: it comes shortly before T, and at once for work that has no T.
+/// Response of `POST /v1/work/{lease}/ready`. The node sends it shortly before the event's target time T, or
+/// immediately if the job has no target time.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReadyAnswer {
-    /// When to act, by the machine's clock.
+    /// Time at which to act, in microseconds on the system clock.
     pub at_us: i64,
 }
 
-/// `POST /v1/work/{lease}/fail`.
+/// Request body of `POST /v1/work/{lease}/fail`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailRequest {
-    /// Whoever asked for the work reads it.
+    /// Failure reason, which is shown to the requester.
     pub reason: String,
-    /// Whether another agent may fare better.
+    /// True if the job should be retried on another agent.
     #[serde(default)]
     pub retry: bool,
 }
 
-/// `POST /v1/work/{lease}/state`; answered once it is on disk.
+/// Request body of `POST /v1/work/{lease}/state`. The node responds once the state is on disk.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StateRequest {
     pub state: String,
 }
 
-/// `POST /v1/work/supervise`, twice a second, from whatever starts a resident program.
+/// Request body of `POST /v1/work/supervise`. The supervisor of a long-running program sends it twice per second.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SuperviseRequest {
-    /// How the program ended, once it is dead: its work goes elsewhere at once.
+    /// The program's exit reason, if it has exited. When this is set, the node reassigns the program's jobs
+    /// immediately.
     pub ended: Option<String>,
 }
 
-/// What the node sees of a resident program.
+/// Response of `POST /v1/work/supervise`: the node's view of a long-running program.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct SuperviseAnswer {
-    /// Whether it has asked for work.
+    /// True if the program has polled for work.
     pub has_started: bool,
-    /// It hangs, or an operator heals it: end it, and start it anew.
+    /// True if the supervisor must restart the program, because it hangs or an operator ran `heal`.
     pub restart: bool,
 }
 
-/// An answer with nothing to say: `{}`.
+/// An empty response: `{}`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Accepted {}

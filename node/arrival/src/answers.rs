@@ -1,21 +1,22 @@
-//! Answers to questions, grouped and counted on their way up. Pure.
+//! Answer aggregation: groups and counts agents' answers as they move up the event tree. Sans-IO.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_core::event::{AggregatedAck, EventId};
+use hashlink::linked_hash_map::{Entry, LinkedHashMap};
+use mesh30k_arrival_core::event::{AggregatedAck, EventId};
 use mesh30k_ledger::types::{AgentId, Scope};
 
 use super::question::ANSWER_BYTES_MAX;
-use super::wire::{AnswerCount, SaidGroup};
+use super::wire::{AnswerCount, AnswerGroup};
 
-/// Events whose answers a role keeps, at most.
+/// Maximum number of events with stored answers, per role (cluster lead, coordinator or orchestrator).
 const EVENTS_MAX: usize = 256;
-/// Different answers to one event kept apart; more are counted together.
+/// Maximum number of distinct answers per event. Further answers are counted in one overflow group.
 pub(super) const GROUPS_MAX: usize = 64;
-/// Where the rest is counted.
+/// Label of the overflow group.
 const REST: &str = "(other answers)";
 
-/// Counts by answer.
+/// Maps each distinct answer to the number of agents that gave it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Groups(BTreeMap<String, u64>);
 
@@ -46,7 +47,7 @@ impl Groups {
         self.0.values().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// Most given first.
+    /// Returns the groups, most frequent answer first.
     pub(super) fn ranked(&self) -> Vec<(String, u64)> {
         let mut rows: Vec<(String, u64)> = self.0.iter().map(|(answer, count)| (answer.clone(), *count)).collect();
         rows.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
@@ -54,18 +55,25 @@ impl Groups {
     }
 }
 
-/// What each child of each part of the tree that a role answers for has said.
+/// Stores the answers from child nodes, per event and subtree.
 #[derive(Debug, Default)]
-pub(super) struct AnswerBook {
-    told: BTreeMap<(EventId, Scope), BTreeMap<Scope, Groups>>,
-    /// Slots that answered, at the lead: the first answer counts.
+pub(super) struct AnswerStore {
+    reported: LinkedHashMap<(EventId, Scope), BTreeMap<Scope, Groups>>,
+    /// Maps each (event, subtree) to the agents already counted. If both an agent and its standby answer, only the
+    /// first answer counts.
     answered: BTreeMap<(EventId, Scope), BTreeSet<AgentId>>,
-    order: VecDeque<(EventId, Scope)>,
 }
 
-impl AnswerBook {
-    /// Answers of single agents below `own`: they add up, one for each slot that `is_member`.
-    pub(super) fn add(&mut self, event: EventId, own: Scope, said: &[SaidGroup], is_member: impl Fn(AgentId) -> bool) {
+impl AnswerStore {
+    /// Adds answers from individual agents in subtree `own`. Agents rejected by `is_member` are ignored. An agent and
+    /// its standby count only once.
+    pub(super) fn add(
+        &mut self,
+        event: EventId,
+        own: Scope,
+        said: &[AnswerGroup],
+        is_member: impl Fn(AgentId) -> bool,
+    ) {
         let answered = self.answered.entry((event, own)).or_default();
         let mut groups = Groups::default();
         for group in said.iter().take(GROUPS_MAX + 1) {
@@ -77,8 +85,10 @@ impl AnswerBook {
         self.child(event, own, own).merge(&groups);
     }
 
-    /// The answers that came with a summary. False when they are more than agents released: then they are left out, and the
-    /// summary counts all the same.
+    /// Records the answers attached to a summary.
+    ///
+    /// If there are more answers than released results, ignores the answers and returns `false`. The summary itself
+    /// still counts.
     pub(super) fn note(&mut self, own: Scope, aggregate: &AggregatedAck, answers: &[AnswerCount]) -> bool {
         let groups = Groups::from_wire(answers);
         let is_possible = groups.total() <= aggregate.tally.trinary().ready;
@@ -88,15 +98,15 @@ impl AnswerBook {
         is_possible
     }
 
-    /// The summary of `child`, which replaces what it said before.
+    /// Replaces the answers previously reported by `child`.
     fn replace(&mut self, event: EventId, own: Scope, child: Scope, groups: Groups) {
         *self.child(event, own, child) = groups;
     }
 
-    /// Everything said below `own`.
+    /// Returns the combined answers of subtree `own`.
     pub(super) fn sum(&self, event: EventId, own: Scope) -> Groups {
         let mut sum = Groups::default();
-        if let Some(children) = self.told.get(&(event, own)) {
+        if let Some(children) = self.reported.get(&(event, own)) {
             children.values().for_each(|groups| sum.merge(groups));
         }
         sum
@@ -104,27 +114,28 @@ impl AnswerBook {
 
     fn child(&mut self, event: EventId, own: Scope, child: Scope) -> &mut Groups {
         let key = (event, own);
-        if !self.told.contains_key(&key) {
-            if self.order.len() >= EVENTS_MAX
-                && let Some(oldest) = self.order.pop_front()
-            {
-                self.told.remove(&oldest);
-                self.answered.remove(&oldest);
-            }
-            self.order.push_back(key);
+        if !self.reported.contains_key(&key)
+            && self.reported.len() >= EVENTS_MAX
+            && let Some((oldest, _)) = self.reported.pop_front()
+        {
+            self.answered.remove(&oldest);
         }
-        self.told.entry(key).or_default().entry(child).or_default()
+        match self.reported.entry(key) {
+            Entry::Occupied(entry) => entry.into_mut().entry(child).or_default(),
+            Entry::Vacant(entry) => entry.insert(BTreeMap::new()).entry(child).or_default(),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use mesh30k_core::time::TimeUs;
     use mesh30k_ledger::types::{ClusterId, SectorId};
+    use mesh30k_types::time::TimeUs;
+
+    use super::*;
 
     #[test]
-    fn each_slot_counts_once_and_a_correction_replaces() {
+    fn slot_counts_once_and_correction_replaces() {
         let event = EventId::new(TimeUs(1), &[1; 32]);
         let sector = Scope::Sector(SectorId(0));
         let cluster = |index| Scope::Cluster(ClusterId { sector: SectorId(0), index });
@@ -133,22 +144,22 @@ mod tests {
             groups.add("A", count);
             groups
         };
-        let mut book = AnswerBook::default();
+        let mut store = AnswerStore::default();
         let said = |slots: &[u64]| {
             let slots = slots.iter().copied().map(AgentId).collect();
-            [SaidGroup { answer: "A".to_owned(), slots }]
+            [AnswerGroup { answer: "A".to_owned(), slots }]
         };
-        book.add(event, cluster(0), &said(&[1, 2]), |_| true);
-        book.add(event, cluster(0), &said(&[2, 3, 4, 5, 99]), |slot| slot.0 < 50);
-        assert_eq!(book.sum(event, cluster(0)).ranked(), vec![("A".to_owned(), 5)]);
-        book.replace(event, sector, cluster(0), groups(4));
-        book.replace(event, sector, cluster(0), groups(5));
-        book.replace(event, sector, cluster(1), groups(1));
-        assert_eq!(book.sum(event, sector).total(), 6);
+        store.add(event, cluster(0), &said(&[1, 2]), |_| true);
+        store.add(event, cluster(0), &said(&[2, 3, 4, 5, 99]), |slot| slot.0 < 50);
+        assert_eq!(store.sum(event, cluster(0)).ranked(), vec![("A".to_owned(), 5)]);
+        store.replace(event, sector, cluster(0), groups(4));
+        store.replace(event, sector, cluster(0), groups(5));
+        store.replace(event, sector, cluster(1), groups(1));
+        assert_eq!(store.sum(event, sector).total(), 6);
     }
 
     #[test]
-    fn too_many_or_too_long_answers_are_counted_together_and_none_is_lost() {
+    fn excess_and_oversized_answers_join_overflow_group() {
         let mut groups = Groups::default();
         for n in 0..(GROUPS_MAX as u64 * 2) {
             groups.add(&format!("answer {n}"), 1);
@@ -160,13 +171,13 @@ mod tests {
     }
 
     #[test]
-    fn old_events_make_room() {
-        let mut book = AnswerBook::default();
-        let one = [SaidGroup { answer: "A".to_owned(), slots: vec![AgentId(1)] }];
+    fn oldest_event_is_evicted() {
+        let mut store = AnswerStore::default();
+        let one = [AnswerGroup { answer: "A".to_owned(), slots: vec![AgentId(1)] }];
         for n in 0..=EVENTS_MAX {
             let nonce = [u8::try_from(n % 251).unwrap(); 32];
-            book.add(EventId::new(TimeUs(i64::try_from(n).unwrap() * 1_000), &nonce), Scope::Global, &one, |_| true);
+            store.add(EventId::new(TimeUs(i64::try_from(n).unwrap() * 1_000), &nonce), Scope::Global, &one, |_| true);
         }
-        assert_eq!(book.told.len(), EVENTS_MAX);
+        assert_eq!(store.reported.len(), EVENTS_MAX);
     }
 }

@@ -1,5 +1,7 @@
-//! Bundles between leads and hosts: what one node has for another at the same time goes in one frame, for many nodes on one machine
-//! spend more on being woken than on what they are woken for.
+//! Message batching between cluster leads and hosts.
+//!
+//! Simultaneous messages to the same node share one frame. This saves CPU time when many nodes run on one machine,
+//! because waking a process costs more than handling a message.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +9,10 @@ use mesh30k_ledger::types::NodeId;
 
 use super::wire::Bundled;
 
-/// Items in one frame: the answers of sixteen full clusters are some 250 KiB.
+/// Maximum items per frame. The answers of 16 full clusters take about 250 KiB.
 const ITEMS_MAX: usize = 16;
 
-/// What is to be said to whom.
+/// Maps each destination node to its pending items.
 #[derive(Default)]
 pub(super) struct Bundles(BTreeMap<NodeId, Vec<Bundled>>);
 
@@ -19,7 +21,7 @@ impl Bundles {
         self.0.entry(to).or_default().push(item);
     }
 
-    /// Empties it, frame by frame.
+    /// Drains all pending items and splits them into frames.
     pub(super) fn take_frames(&mut self) -> impl Iterator<Item = (NodeId, Vec<Bundled>)> + use<> {
         std::mem::take(&mut self.0)
             .into_iter()
@@ -27,7 +29,7 @@ impl Bundles {
     }
 }
 
-/// The items in their order, at most `most` at a time.
+/// Splits `items` into chunks of at most `most` items, preserving their order.
 pub(super) fn chunks<T>(mut items: Vec<T>, most: usize) -> impl Iterator<Item = Vec<T>> {
     std::iter::from_fn(move || {
         let later = items.split_off(items.len().min(most));
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_lost_between_two_chunks() {
+    fn chunks_preserve_all_items() {
         let parts = |n: usize| chunks((0..n).collect(), 3).collect::<Vec<_>>();
         assert_eq!(parts(7), [vec![0, 1, 2], vec![3, 4, 5], vec![6]]);
         assert_eq!((parts(0).len(), parts(3).len()), (0, 1));

@@ -1,26 +1,27 @@
-//! What orchestrator, coordinator, lead and host share: time, who is where, the rules in force, and the way to other nodes.
+//! State shared by the orchestrator, coordinator, cluster lead and host roles: clock, topology, current rules and
+//! transport.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesh30k_core::event::EventId;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId};
+use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_runtime::roster::SharedRoster;
 
-use super::book::{Book, EVENTS_MAX};
+use super::fifo_cache::{EVENTS_MAX, FifoCache};
 use super::shared::Shared;
 use super::topology::Topology;
 use super::transport::Transport;
 use super::view::{ArrivalClock, MeshView, Rules};
-use mesh30k_core::freeze::FreezeView;
 
-/// Handed to each role with whatever it is to do.
+/// Shared state that the router passes to every role handler.
 pub(super) struct Context {
     pub(super) me: NodeId,
     pub(super) chain: ChainContext,
     pub(super) clock: ArrivalClock,
-    /// Who leads and coordinates what.
+    /// Current cluster leads and sector coordinators.
     pub(super) view: Arc<dyn MeshView>,
     pub(super) topology: Topology,
     pub(super) rules: Arc<Rules>,
@@ -28,8 +29,8 @@ pub(super) struct Context {
     pub(super) quarantined: Arc<BTreeSet<AgentId>>,
     pub(super) transport: Transport,
     pub(super) shared: Arc<Shared>,
-    /// Events whose signature was checked, by what exactly was checked.
-    pub(super) verified: Book<EventId, Hash>,
+    /// Signature verification cache. Maps each verified event to the hash of its signed bytes.
+    pub(super) verified: FifoCache<EventId, Hash>,
     roster: SharedRoster,
 }
 
@@ -52,12 +53,12 @@ impl Context {
             quarantined: shared.quarantined.load_full(),
             transport,
             shared,
-            verified: Book::new(EVENTS_MAX),
+            verified: FifoCache::new(EVENTS_MAX),
             roster,
         }
     }
 
-    /// Reads the rules again; true when they changed.
+    /// Reloads the ledger's settings for events (`Rules`). Returns `true` if they changed.
     pub(super) fn refresh_rules(&mut self) -> bool {
         let rules = self.shared.rules();
         if rules == self.rules {
@@ -70,7 +71,7 @@ impl Context {
         true
     }
 
-    /// Reads the roster again; true when it changed.
+    /// Reloads the roster. Returns `true` if it changed.
     pub(super) fn refresh_topology(&mut self) -> bool {
         let roster = self.roster.load();
         let moved = !self.topology.is_of(&roster);
@@ -80,13 +81,13 @@ impl Context {
         moved
     }
 
-    /// Reads again who is in quarantine; true when that changed.
+    /// Reloads the set of quarantined agents. Returns `true` if it changed.
     pub(super) fn refresh_quarantine(&mut self) -> bool {
         let before = std::mem::replace(&mut self.quarantined, self.shared.quarantined.load_full());
         !Arc::ptr_eq(&before, &self.quarantined)
     }
 
-    /// Reads the freezes again; true when they changed.
+    /// Reloads the active freezes. Returns `true` if they changed.
     pub(super) fn refresh_freezes(&mut self) -> bool {
         let freezes = self.shared.freezes();
         let changed = freezes.version != self.freezes.version;

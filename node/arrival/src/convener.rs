@@ -1,31 +1,34 @@
-//! The convener's role: finds attached agents, puts a question to their hosts, closes the list of commitments and checks what is
-//! revealed.
+//! The convener role: runs the commit-reveal protocol of a council.
+//!
+//! The convener finds attached agents, sends the question to their hosts, closes the commitment list and verifies the
+//! revealed answers.
 
-mod roll_call;
+mod liveness_poll;
 
 use std::collections::BTreeMap;
 
 use mesh30k_api::councils::{CouncilPlan, CouncilRequest};
-use mesh30k_core::council::{Council, InvalidMotion, Motion, ToConvener, ToHost};
-use mesh30k_core::event::{Event, EventId, SignedEvent};
-use mesh30k_core::health::{Demand, Restricted};
-use mesh30k_core::time::TimeUs;
+use mesh30k_arrival_core::council::{Council, CouncilQuestion, InvalidCouncil, ToConvener, ToHost};
+use mesh30k_arrival_core::event::{Event, EventId, SignedEvent};
 use mesh30k_ledger::types::NodeId;
+use mesh30k_membership_core::health::{Demand, Restricted};
+use mesh30k_types::time::TimeUs;
 use tokio::sync::{oneshot, watch};
 
-use self::roll_call::RollCall;
+use self::liveness_poll::LivenessPoll;
 use super::context::Context;
 use super::refusal::EventError;
 use super::wire::Message;
 
-/// Councils remembered, each with up to 1 MiB of answers; and roll calls under way.
+/// Maximum number of stored councils (each holds up to 1 MiB of answers). The same limit applies to concurrent liveness
+/// polls.
 const COUNCILS_MAX: usize = 32;
 
 type Answer<T> = oneshot::Sender<Result<T, EventError>>;
 
-/// What the rest of the node may want of the convener.
-pub(super) enum CouncilAsk {
-    /// `seed` is random.
+/// A request from the rest of the node to the convener.
+pub(super) enum ConvenerRequest {
+    /// Plans a council. `seed` must be random.
     Plan {
         request: CouncilRequest,
         only_own: bool,
@@ -33,50 +36,52 @@ pub(super) enum CouncilAsk {
         answer: Answer<CouncilPlan>,
     },
     Convene(Box<SignedEvent>, Answer<Council>),
-    /// By this node's own right, which no other host heeds.
+    /// Convenes a council signed with this node's host key. Only this node's agents can take part, because other hosts
+    /// reject that signature.
     ConveneOwn(Box<Event>, Answer<Council>),
     Watch(EventId, oneshot::Sender<Option<watch::Receiver<Council>>>),
 }
 
 #[derive(Default)]
 pub(super) struct Convener {
-    calls: BTreeMap<u64, (RollCall, Answer<CouncilPlan>)>,
-    /// Those under way.
+    calls: BTreeMap<u64, (LivenessPoll, Answer<CouncilPlan>)>,
+    /// Councils in progress.
     open: BTreeMap<EventId, Council>,
-    /// A copy of each as its last phase began: readers never hold what this thread works on at T.
+    /// Maps each council to a snapshot from its last phase change. Readers use the snapshot, so they cannot block this
+    /// thread at the target time.
     shown: BTreeMap<EventId, watch::Sender<Council>>,
 }
 
 impl Convener {
-    pub(super) fn ask(&mut self, context: &mut Context, ask: CouncilAsk) {
+    pub(super) fn ask(&mut self, context: &mut Context, ask: ConvenerRequest) {
         match ask {
-            CouncilAsk::Plan { answer, .. } if self.calls.len() >= COUNCILS_MAX => {
+            ConvenerRequest::Plan { answer, .. } if self.calls.len() >= COUNCILS_MAX => {
                 drop(answer.send(Err(EventError::Busy)))
             }
-            CouncilAsk::Plan { request, only_own, seed, answer } => {
-                match RollCall::send(context, request, only_own, seed) {
+            ConvenerRequest::Plan { request, only_own, seed, answer } => {
+                match LivenessPoll::send(context, request, only_own, seed) {
                     Ok(call) => drop(self.calls.insert(seed, (call, answer))),
                     Err(error) => drop(answer.send(Err(error))),
                 }
             }
-            CouncilAsk::Convene(signed, answer) => {
+            ConvenerRequest::Convene(signed, answer) => {
                 let verified = signed.verify(&context.chain, &context.rules.operators).map_err(EventError::from);
                 let allowed = verified.and_then(|()| Ok(check_health(context, &signed.event)?));
                 drop(answer.send(allowed.and_then(|()| self.convene(context, &signed))));
             }
-            CouncilAsk::ConveneOwn(event, answer) => {
+            ConvenerRequest::ConveneOwn(event, answer) => {
                 let signed = event.sign(&context.chain, &context.transport.key());
                 drop(answer.send(self.convene(context, &signed)));
             }
-            CouncilAsk::Watch(id, answer) => drop(answer.send(self.shown.get(&id).map(watch::Sender::subscribe))),
+            ConvenerRequest::Watch(id, answer) => drop(answer.send(self.shown.get(&id).map(watch::Sender::subscribe))),
         }
     }
 
     fn convene(&mut self, context: &mut Context, signed: &SignedEvent) -> Result<Council, EventError> {
         let event = &signed.event;
-        let convener = Motion::of(event)?.convener;
+        let convener = CouncilQuestion::of(event)?.convener;
         if convener != context.me {
-            return Err(InvalidMotion::Convener(convener).into());
+            return Err(InvalidCouncil::Convener(convener).into());
         }
         if self.shown.contains_key(&event.id) {
             return Err(EventError::Duplicate(event.id));
@@ -88,13 +93,13 @@ impl Convener {
             let oldest = self.shown.keys().copied().find(|id| !self.open.contains_key(id));
             self.shown.remove(&oldest.ok_or(EventError::TooMany { under_way: self.open.len(), limit: COUNCILS_MAX })?);
         }
-        tell_hosts(context, &council, &ToHost::Summon(Box::new(signed.clone())));
+        send_to_hosts(context, &council, &ToHost::AskQuestion(Box::new(signed.clone())));
         self.shown.insert(event.id, watch::Sender::new(council.clone()));
         self.open.insert(event.id, council.clone());
         Ok(council)
     }
 
-    /// The word of a host; what does not count is counted.
+    /// Handles a message from a member's host. Ignored messages increment the `council` counter.
     pub(super) fn on_host(&mut self, context: &Context, from: NodeId, message: ToConvener) {
         let counts = match message {
             ToConvener::Present { call, candidates } => {
@@ -108,7 +113,7 @@ impl Convener {
             }
             ToConvener::Reveal { event, reveal } => self.open.get_mut(&event).is_some_and(|council| {
                 let heard = council.on_reveal(&context.chain, from, context.topology.host_key(from), *reveal);
-                heard.inspect_err(|forgery| tracing::debug!(%from, %event, %forgery, "an answer was refused")).is_ok()
+                heard.inspect_err(|forgery| tracing::debug!(%from, %event, %forgery, "rejected council answer")).is_ok()
             }),
         };
         if !counts {
@@ -116,7 +121,7 @@ impl Convener {
         }
     }
 
-    /// Does what is due, and what the last messages made possible.
+    /// Returns a plan for each council whose liveness poll has ended, and advances running councils.
     pub(super) fn poll(&mut self, context: &mut Context) {
         let now = context.clock.now().mesh;
         for (_, (call, answer)) in self.calls.extract_if(.., |_, (call, _)| call.is_over(now)) {
@@ -125,7 +130,7 @@ impl Convener {
         for (id, council) in &mut self.open {
             let close = council.poll(now);
             if let Some(close) = &close {
-                tell_hosts(context, council, close);
+                send_to_hosts(context, council, close);
             }
             if let Some(shown) = self.shown.get(id).filter(|_| close.is_some() || council.is_complete()) {
                 shown.send_replace(council.clone());
@@ -139,13 +144,15 @@ impl Convener {
     }
 }
 
-fn tell_hosts(context: &mut Context, council: &Council, message: &ToHost) {
+fn send_to_hosts(context: &mut Context, council: &Council, message: &ToHost) {
     for host in council.hosts() {
         context.transport.send(host, Message::ToHost(message.clone()));
     }
 }
 
-/// A council of this node's own agents asks nothing of the mesh, and is not checked.
+/// Checks that the operating mode and the circuit breakers allow a council.
+///
+/// This check is skipped for a council of this node's own agents, which puts no load on the mesh.
 fn check_health(context: &Context, event: &Event) -> Result<(), Restricted> {
     let health = context.view.health();
     health.admit(&Demand::of_work(event.agents.len() as u64))?;

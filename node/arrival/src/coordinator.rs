@@ -1,33 +1,35 @@
-//! The coordinator's role: hands events of its sectors to the leads of their clusters, sums up what those say, and reports to
-//! whoever watches what its sectors need.
+//! The sector coordinator role.
+//!
+//! Forwards events to the cluster leads of its sectors, aggregates their summaries, and sends lead-time reports to
+//! subscribed nodes.
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::{DownMessage, EventId, ParentAction, ParentMachine, UpMessage};
-use mesh30k_core::figures::DispatchedEvent;
-use mesh30k_core::lead::Tenure;
-use mesh30k_core::time::TimeUs;
+use mesh30k_arrival_core::event::{DownMessage, EventId, ParentAction, ParentMachine, UpMessage};
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
+use mesh30k_membership_core::lead::Tenure;
+use mesh30k_membership_core::sli::DispatchedEvent;
+use mesh30k_types::time::TimeUs;
 
-use super::answers::AnswerBook;
+use super::answers::AnswerStore;
+use super::authorisation::Origins;
 use super::context::Context;
 use super::refusal::Refusal;
-use super::rights::Origins;
 use super::topology::Level;
 use super::view::Now;
 use super::wire::{AnswerCount, Message};
 
-/// A node gets a sector's reports this long after it asked.
+/// Lifetime of a subscription to a sector's lead-time reports.
 const WATCH_US: i64 = 30_000_000;
-/// Nodes that may watch one sector from one coordinator.
-const WATCHERS_MAX: usize = 512;
+/// Maximum number of subscribers per sector at one coordinator.
+const SUBSCRIBERS_MAX: usize = 512;
 
 /// A sector this node coordinates.
 struct Coordinated {
     machine: ParentMachine,
-    /// Nodes that asked for its reports, and until when (machine's clock).
-    watchers: BTreeMap<NodeId, i64>,
-    /// Events that the machine has yet to sum up; it bounds them.
+    /// Maps each subscriber to the expiry time of its subscription (wall clock).
+    subscribers: BTreeMap<NodeId, i64>,
+    /// Events whose summary is still pending. The state machine limits their number.
     uncounted: BTreeMap<EventId, DispatchedEvent>,
 }
 
@@ -35,22 +37,23 @@ struct Coordinated {
 pub(super) struct Coordinator {
     sectors: BTreeMap<SectorId, Coordinated>,
     origins: Origins,
-    answers: AnswerBook,
+    answers: AnswerStore,
 }
 
 impl Coordinator {
-    /// Makes the coordinated sectors those this node is known to coordinate.
+    /// Updates the set of coordinated sectors from the mesh view.
     pub(super) fn refresh(&mut self, context: &Context, now: &Now) {
         let (view, topology, me) = (&context.view, &context.topology, Some(context.me));
         self.sectors.retain(|sector, _| view.coordinator(*sector) == me);
-        // Who coordinates a sector votes in it.
+        // A coordinator is always a voter of its sector. It is therefore enough to check the sectors where this node
+        // votes or hosts agents.
         for sector in topology.kept().iter().copied().filter(|sector| view.coordinator(*sector) == me) {
             let own = self.sectors.entry(sector).or_insert_with(|| Coordinated {
                 machine: ParentMachine::new(Scope::Sector(sector), context.rules.params),
-                watchers: BTreeMap::new(),
+                subscribers: BTreeMap::new(),
                 uncounted: BTreeMap::new(),
             });
-            own.watchers.retain(|_, until| *until > now.wall_us);
+            own.subscribers.retain(|_, until| *until > now.wall_us);
             own.machine.retain_children(|child| match child {
                 Scope::Cluster(cluster) => topology.has_agents(cluster),
                 Scope::Global | Scope::Sector(_) | Scope::Agent(_) => false,
@@ -62,38 +65,39 @@ impl Coordinator {
         self.sectors.values_mut().for_each(|sector| sector.machine.set_params(context.rules.params));
     }
 
-    /// Whether this node coordinates the sector, as far as this thread has looked.
+    /// Returns whether this node coordinated the sector at the last refresh.
     pub(super) fn coordinates(&self, sector: SectorId) -> bool {
         self.sectors.contains_key(&sector)
     }
 
-    /// The coordinated sectors.
+    /// Returns the sectors this node coordinates.
     pub(super) fn sectors(&self) -> Vec<SectorId> {
         self.sectors.keys().copied().collect()
     }
 
-    /// A node wants this sector's reports: it gets one at once when it is new here, or when all this is news to it.
+    /// Subscribes `from` to the sector's lead-time reports. Sends a report immediately if the subscriber is new or sets
+    /// `wants_report`.
     pub(super) fn on_watch(
         &mut self,
         context: &mut Context,
         now: &Now,
         from: NodeId,
         sector: SectorId,
-        is_news: bool,
+        wants_report: bool,
     ) -> Result<(), Refusal> {
         let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere { scope: Scope::Sector(sector) })?;
-        if own.watchers.len() >= WATCHERS_MAX && !own.watchers.contains_key(&from) {
-            return Err(Refusal::Full { what: "list of watchers", limit: WATCHERS_MAX });
+        if own.subscribers.len() >= SUBSCRIBERS_MAX && !own.subscribers.contains_key(&from) {
+            return Err(Refusal::Full { what: "subscriber list", limit: SUBSCRIBERS_MAX });
         }
-        let is_new = own.watchers.insert(from, now.wall_us.saturating_add(WATCH_US)).is_none();
-        if is_new || is_news {
+        let is_new = own.subscribers.insert(from, now.wall_us.saturating_add(WATCH_US)).is_none();
+        if is_new || wants_report {
             let message = UpMessage::LeadTimes(Box::new(own.machine.lead_time_report(now.mesh)));
             context.transport.send(from, Message::Up { tenure: None, message, answers: Vec::new() });
         }
         Ok(())
     }
 
-    /// An orchestrator's message.
+    /// Handles a message from an orchestrator.
     pub(super) fn on_down(
         &mut self,
         context: &mut Context,
@@ -109,7 +113,7 @@ impl Coordinator {
             DownMessage::Prepare(prepare) => {
                 let enrolments = context.topology.enrol(&prepare.event.event, Level::ClustersOf(sector));
                 let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
-                // A repetition brings no actions, and no summary.
+                // A duplicate prepare message produces no actions and no summary.
                 let dispatched =
                     DispatchedEvent::new(&prepare.event.event, prepare.sent_at).filter(|_| !actions.is_empty());
                 own.uncounted.extend(dispatched.map(|dispatched| (prepare.event.event.id, dispatched)));
@@ -124,7 +128,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The word of a cluster's lead, with the right by which it speaks.
+    /// Handles a message from a cluster lead, after checking that its lease (`tenure`) is valid.
     pub(super) fn on_up(
         &mut self,
         context: &mut Context,
@@ -138,20 +142,24 @@ impl Coordinator {
         let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere { scope: Scope::Sector(sector) })?;
         let tenure = tenure.ok_or(Refusal::NoRight { scope: Scope::Cluster(cluster) })?;
         context.check_lead(from, cluster, tenure, now)?;
-        match message {
-            UpMessage::LeadTimes(report) => own.machine.on_lead_times(now.mesh, *report),
-            UpMessage::Aggregate(aggregate) => {
-                if !self.answers.note(Scope::Sector(sector), &aggregate, answers) {
-                    context.shared.count("answers");
-                }
-                let actions = own.machine.on_aggregate(now.mesh, *aggregate);
-                self.act(context, now, sector, actions);
-            }
+        if let UpMessage::Aggregate(counts) | UpMessage::Progress(counts) = &message
+            && !self.answers.note(Scope::Sector(sector), counts, answers)
+        {
+            context.shared.count("answers");
         }
+        let actions = match message {
+            UpMessage::LeadTimes(report) => {
+                own.machine.on_lead_times(now.mesh, *report);
+                return Ok(());
+            }
+            UpMessage::Aggregate(aggregate) => own.machine.on_aggregate(now.mesh, *aggregate),
+            UpMessage::Progress(progress) => own.machine.on_progress(now.mesh, *progress),
+        };
+        self.act(context, now, sector, actions);
         Ok(())
     }
 
-    /// Does what is due in a sector; false when nothing was.
+    /// Runs a sector's due timers. Returns `false` if none were due.
     pub(super) fn poll(&mut self, context: &mut Context, sector: SectorId) -> bool {
         let now = context.clock.now();
         let due = |own: &&mut Coordinated| own.machine.next_wakeup().is_some_and(|at| at <= now.mesh);
@@ -166,10 +174,9 @@ impl Coordinator {
     }
 
     fn act(&mut self, context: &mut Context, now: &Now, sector: SectorId, actions: Vec<ParentAction>) {
-        let scope = Scope::Sector(sector);
         for action in actions {
             match action {
-                ParentAction::ToChild { child, message } if context.is_barred(child, &message) => {
+                ParentAction::ToChild { child, message } if context.is_blocked_by_breaker(child, &message) => {
                     context.shared.count("breaker")
                 }
                 ParentAction::ToChild { child: Scope::Cluster(cluster), message } => {
@@ -182,7 +189,7 @@ impl Coordinator {
                 }
                 ParentAction::ToChild { .. } => context.shared.count("no_child"),
                 ParentAction::ToParent(UpMessage::LeadTimes(report)) => {
-                    for watcher in self.sectors.get(&sector).into_iter().flat_map(|own| own.watchers.keys()) {
+                    for watcher in self.sectors.get(&sector).into_iter().flat_map(|own| own.subscribers.keys()) {
                         let message = UpMessage::LeadTimes(report.clone());
                         context.transport.send(*watcher, Message::Up { tenure: None, message, answers: Vec::new() });
                     }
@@ -193,16 +200,27 @@ impl Coordinator {
                     if let Some(outcome) = dispatched.and_then(|event| event.outcome(now.mesh, &aggregate.tally)) {
                         context.view.count_event(sector, outcome, now.mesh);
                     }
-                    let origin = self.origins.of(aggregate.event, scope);
-                    let answers = self.answers.sum(aggregate.event, scope).to_wire();
-                    let up = Message::Up { tenure: None, message: UpMessage::Aggregate(aggregate), answers };
-                    context.transport.send_up(origin, up);
+                    self.send_counts(context, sector, aggregate.event, UpMessage::Aggregate(aggregate));
+                }
+                ParentAction::ToParent(UpMessage::Progress(progress)) => {
+                    let own = self.sectors.get_mut(&sector);
+                    if let Some(dispatched) = own.and_then(|own| own.uncounted.get_mut(&progress.event)) {
+                        dispatched.on_progress(now.mesh, &progress.tally);
+                    }
+                    self.send_counts(context, sector, progress.event, UpMessage::Progress(progress));
                 }
             }
         }
     }
 
-    /// What its machines refused or noticed, by kind.
+    /// Sends a summary or progress report to the event's orchestrator.
+    fn send_counts(&self, context: &mut Context, sector: SectorId, event: EventId, message: UpMessage) {
+        let scope = Scope::Sector(sector);
+        let answers = self.answers.sum(event, scope).to_wire();
+        context.transport.send_up(self.origins.of(event, scope), Message::Up { tenure: None, message, answers });
+    }
+
+    /// Returns the fault counters of the coordinator's state machines, by kind.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.sectors.values().flat_map(|sector| sector.machine.counters().rows())
     }

@@ -1,4 +1,4 @@
-//! The arrival thread as the rest of the node sees it.
+//! The handle through which the rest of the node calls the arrival thread.
 
 mod conflicts;
 mod councils;
@@ -8,30 +8,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_core::event::{ClassSet, DEFAULT_SURE_PPM, EVERYBODY_PPM, EventId, GatherRequest, SignedEvent, Strategy};
-use mesh30k_core::heartbeat::AgentReport;
-use mesh30k_core::registry::{AgentState, Capabilities};
-use mesh30k_core::time::TimeUs;
+use mesh30k_api::events::{EventReport, GatherAnswer, PlanAnswer, PlanRequest, Until};
+use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
+use mesh30k_arrival_core::event::{
+    ALL_AGENTS_PPM, ClassSet, DEFAULT_CONFIDENCE_PPM, EventId, GatherRequest, SignedEvent, Strategy,
+};
 use mesh30k_ledger::types::{AgentId, NodeId};
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::freeze::FreezeView;
+use mesh30k_membership_core::heartbeat::AgentReport;
+use mesh30k_membership_core::registry::Capabilities;
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::SharedRoster;
+use mesh30k_types::time::TimeUs;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::attendance::Attendance;
 use super::mailbox::Sender;
-use super::orchestrator::{Admission, Ask, PlanAsk};
+use super::orchestrator::{Admission, OrchestratorRequest, PlanParams};
+use super::participation::ParticipationRecord;
 use super::refusal::EventError;
 use super::shared::Shared;
 use super::thread::Input;
 use super::topology::Selection;
 use super::view::RulesSource;
 use super::warm_up::WarmUp;
-use mesh30k_api::events::{EventReport, GatherAnswer, PlanAnswer, PlanRequest};
-use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
-use mesh30k_core::freeze::FreezeView;
 
 struct Inner {
     inputs: Sender<Input>,
@@ -45,8 +48,9 @@ impl Drop for Inner {
     }
 }
 
-/// Plans, starts and reports events; clones are the same. The thread ends with the last of them, or by
-/// [`Self::stop`].
+/// A handle for planning, starting and monitoring events.
+///
+/// Clones refer to the same thread. The thread exits when the last handle is dropped or [`Self::stop`] is called.
 #[derive(Clone)]
 pub struct ArrivalHandle(Arc<Inner>);
 
@@ -55,11 +59,11 @@ impl ArrivalHandle {
         Self(Arc::new(Inner { inputs, shared, rules }))
     }
 
-    /// Plans an event, as asked over the API. A T that is too near is answered with `feasible: false`.
+    /// Plans an event from an API request. If the requested target time is too soon, the answer has `feasible: false`.
     ///
     /// # Errors
-    /// [`EventError::Word`] for an unknown strategy or capability, [`EventError::UnknownAgents`], [`EventError::EmptySet`],
-    /// [`EventError::NotReady`], [`EventError::Busy`], [`EventError::State`].
+    /// [`EventError::UnknownValue`] for an unknown strategy or capability, [`EventError::UnknownAgents`],
+    /// [`EventError::EmptySet`], [`EventError::NotReady`], [`EventError::Busy`], [`EventError::State`].
     pub async fn plan(&self, request: &PlanRequest) -> Result<PlanAnswer, EventError> {
         let strategy = match request.strategy.as_str() {
             "hold" => Strategy::Hold,
@@ -67,12 +71,12 @@ impl ArrivalHandle {
             "at_once" => Strategy::AtOnce,
             other => {
                 let (found, expected) = (other.chars().take(40).collect(), "at_once, hold or throw");
-                return Err(EventError::Word { field: "strategy", found, expected });
+                return Err(EventError::UnknownValue { field: "strategy", found, expected });
             }
         };
         let classes = match (request.classes.as_slice(), request.agents.is_empty()) {
             ([], true) => ClassSet::MACHINES,
-            // Whoever is called by name is meant, people too.
+            // Named agents are always selected, including human agents.
             ([], false) => ClassSet::ALL,
             (classes, _) => ClassSet::of(classes),
         };
@@ -84,31 +88,37 @@ impl ArrivalHandle {
         let sample = request.sample.map(|count| (count, random_seed()));
         let from_now = || request.in_us.map(|us| self.0.shared.clock.now().mesh.plus_us(us));
         let target = request.at_us.map(TimeUs).or_else(from_now);
-        // A share says little of a few: whoever is called by name is waited for.
-        let sure_ppm =
-            request.sure_ppm.unwrap_or(if request.agents.is_empty() { DEFAULT_SURE_PPM } else { EVERYBODY_PPM });
-        self.plan_for(PlanAsk { strategy, sure_ppm, target, at_best: request.at_best, selection, sample }).await
+        // For a short list of agents, a percentage is too coarse. If the request lists agents by id, plan for all of
+        // them by default.
+        let confidence_ppm = request.confidence_ppm.unwrap_or(if request.agents.is_empty() {
+            DEFAULT_CONFIDENCE_PPM
+        } else {
+            ALL_AGENTS_PPM
+        });
+        self.plan_for(PlanParams { strategy, confidence_ppm, target, at_best: request.at_best, selection, sample })
+            .await
     }
 
-    /// As [`Self::plan`], in types.
+    /// Plans an event like [`Self::plan`], from an already parsed request.
     ///
     /// # Errors
-    /// As [`Self::plan`].
-    pub async fn plan_for(&self, ask: PlanAsk) -> Result<PlanAnswer, EventError> {
+    /// See [`Self::plan`].
+    pub async fn plan_for(&self, ask: PlanParams) -> Result<PlanAnswer, EventError> {
         self.refresh_rules()?;
-        self.ask(|answer| Input::Ask(Ask::Plan(ask, answer))).await?
+        self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Plan(ask, answer))).await?
     }
 
     /// Starts a signed event with this node as its orchestrator.
     ///
     /// # Errors
-    /// [`EventError`]: why it was not started. Nothing was sent then.
+    /// Returns an [`EventError`] if the event is refused. In that case no message was sent.
     pub async fn start(&self, event: SignedEvent, admission: Admission) -> Result<EventId, EventError> {
         self.refresh_rules()?;
-        self.ask(|answer| Input::Ask(Ask::Start(Box::new(event), admission, answer))).await?
+        self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Start(Box::new(event), admission, answer)))
+            .await?
     }
 
-    /// Calls off an event that was started here; false when there is none, or T has passed.
+    /// Cancels an event started on this node. Returns `false` if the event is unknown or its target time has passed.
     ///
     /// # Errors
     /// [`EventError::Busy`].
@@ -116,35 +126,36 @@ impl ArrivalHandle {
         self.ask(|answer| Input::Cancel { event, answer }).await
     }
 
-    /// What became of an event that was started here, as far as it is known; none for others.
+    /// Returns the current report of an event, or `None` if it was not started on this node.
     #[must_use]
     pub fn report(&self, event: EventId) -> Option<EventReport> {
         self.0.shared.report(event)
     }
 
-    /// How this node's own agents did in the last events that it heard of, the newest first.
+    /// Returns the participation records of this node's agents for recent events, newest first.
     #[must_use]
-    pub fn attendances(&self) -> Vec<Attendance> {
-        self.0.shared.attendances().list()
+    pub fn participation(&self) -> Vec<ParticipationRecord> {
+        self.0.shared.participation().list()
     }
 
-    /// The last events that were started here, the newest first.
+    /// Returns the reports of up to `limit` events started on this node, newest first.
     #[must_use]
     pub fn newest_reports(&self, limit: usize) -> Vec<EventReport> {
         self.0.shared.newest_reports(limit)
     }
 
-    /// The instants T after `since` that this node has heard of, whoever started their events; the nearest first.
+    /// Returns the target times of all known events, earliest first. Only times after `since` are included.
     #[must_use]
     pub fn targets_after(&self, since: TimeUs) -> Vec<TimeUs> {
         self.0.shared.targets_after(since)
     }
 
-    /// Judges who of an event that was started here was ready in time, once its summary is there or after `timeout`; none
-    /// for other events.
+    /// Waits up to `timeout` for an event's summary, then evaluates whether enough agents released in time.
+    ///
+    /// Returns `None` if the event was not started on this node.
     ///
     /// # Errors
-    /// [`EventError::Gather`] for a window or rate out of bounds.
+    /// [`EventError::Gather`] if the window or the required fraction is out of range.
     pub async fn gather(
         &self,
         event: EventId,
@@ -156,14 +167,20 @@ impl ArrivalHandle {
         Ok(self.0.shared.gather(event, request).transpose()?)
     }
 
-    /// As [`Self::report`], once the event's summary is there, or after `timeout` as far as it is known.
+    /// Waits for the event's summary, then returns [`Self::report`]. After `timeout`, returns the partial report.
     pub async fn wait_report(&self, event: EventId, timeout: Duration) -> Option<EventReport> {
+        self.wait_until(event, Until::Complete, timeout).await
+    }
+
+    /// Waits until the event reaches the state `until` and returns its report. After `timeout`, returns the partial
+    /// report.
+    pub async fn wait_until(&self, event: EventId, until: Until, timeout: Duration) -> Option<EventReport> {
         let mut changed = self.0.shared.changed.subscribe();
         let summary = async {
             loop {
                 changed.borrow_and_update();
                 match self.report(event) {
-                    Some(report) if report.state != "complete" && report.state != "cancelled" => {}
+                    Some(report) if !until.is_reached(&report) => {}
                     settled => return settled,
                 }
                 if changed.changed().await.is_err() {
@@ -174,31 +191,32 @@ impl ArrivalHandle {
         tokio::time::timeout(timeout, summary).await.unwrap_or_else(|_| self.report(event))
     }
 
-    /// How far the measuring of links has come, for readiness.
+    /// Returns the progress of latency measurement, for the readiness check.
     #[must_use]
     pub fn warm_up(&self) -> WarmUp {
         self.0.shared.warm()
     }
 
-    /// True releases of the agents hosted here; none when the harness is disabled.
+    /// Returns the true release times of this node's agents, or `None` if the harness is disabled.
     #[must_use]
     pub fn releases(&self, event: EventId) -> Option<Vec<ReleaseRow>> {
         self.0.shared.harness.releases(event)
     }
 
-    /// Freezes and thaws as they reached the agents hosted here, newest first; none when the harness is disabled.
+    /// Returns the freezes and thaws applied to this node's agents, newest first. Returns `None` if the harness is
+    /// disabled.
     #[must_use]
     pub fn pauses(&self) -> Option<Vec<PauseRow>> {
         self.0.shared.harness.pauses()
     }
 
-    /// What is frozen changed. Never waits.
+    /// Updates the active freezes. Does not block.
     pub fn set_freezes(&self, view: &FreezeView) {
         self.0.shared.set_freezes(view.clone());
         self.nudge();
     }
 
-    /// How the agents hosted here fare, for the heartbeat.
+    /// Returns the state and metrics of this node's agents, for the heartbeat.
     #[must_use]
     pub fn reports(&self) -> Vec<AgentReport> {
         let (context, agents) = self.0.shared.measured();
@@ -211,30 +229,31 @@ impl ArrivalHandle {
         agents.into_iter().map(report).collect()
     }
 
-    /// Counts work outside events towards the reliability of an agent hosted here.
+    /// Records whether work outside an event succeeded. The outcome counts towards the agent's reliability.
     pub fn note_outcome(&self, agent: AgentId, is_success: bool) {
         self.0.shared.note_outcome(agent, is_success);
     }
 
-    /// What was dropped or refused, by a constant name of the reason.
+    /// Returns the number of dropped or refused messages and events, by reason.
     #[must_use]
     pub fn counters(&self) -> BTreeMap<&'static str, u64> {
         self.0.shared.counts()
     }
 
-    /// Tells the thread that leases, coordinators or the roster changed; it finds out by itself within 200 ms.
+    /// Notifies the thread that leases, coordinators or the roster changed. The thread also polls for such changes
+    /// every 500 ms.
     pub fn nudge(&self) {
-        // A full queue means that it looks again soon anyway.
+        // If the queue is full, the thread is awake and will refresh soon anyway.
         let _ = self.0.inputs.try_send(Input::Nudge);
     }
 
-    /// Ends the thread, once it has done what waits for it.
+    /// Asks the thread to stop. Does not wait for it to exit.
     pub fn stop(&self) {
         self.0.shared.stop();
         let _ = self.0.inputs.try_send(Input::Stop);
     }
 
-    /// Hands over a frame of lane "event" that came at `arrived_us` by the machine's clock; never waits.
+    /// Queues a frame from the "event" lane. `arrived_us` is its receive time on the wall clock. Does not block.
     pub fn deliver(&self, from: NodeId, arrived_us: i64, frame: Bytes) {
         if self.0.inputs.try_send(Input::Frame { from, arrived_us, frame }).is_err() {
             self.0.shared.count("inputs_full");
@@ -256,10 +275,10 @@ impl ArrivalHandle {
     }
 }
 
-/// The bits of capabilities given by name.
+/// Converts capability names to a bit mask.
 fn capability_bits(names: &[String]) -> Result<u64, EventError> {
     let bit = |name: &String| {
-        Capabilities::named(name).ok_or_else(|| EventError::Word {
+        Capabilities::named(name).ok_or_else(|| EventError::UnknownValue {
             field: "capability",
             found: name.chars().take(40).collect(),
             expected: "sense, actuate, compute, infer, store, relay, review, run or attached",
@@ -269,14 +288,16 @@ fn capability_bits(names: &[String]) -> Result<u64, EventError> {
     names.iter().try_fold(none, |sum, name| Ok(sum.union(bit(name)?))).map(|all| all.0)
 }
 
-/// Without randomness a sample is a fixed one, which is still a sample.
+/// Returns a random seed, or zero if the OS has no randomness. A fixed seed still gives a valid sample.
 fn random_seed() -> u64 {
     let mut seed = [0_u8; 8];
     let _ = getrandom::fill(&mut seed);
     u64::from_le_bytes(seed)
 }
 
-/// Takes frames of lane "event" from the network until cancelled; they are stamped here, for clocks are measured by them.
+/// Forwards frames of the "event" lane to the arrival thread until `stop` is cancelled.
+///
+/// Frames are timestamped here, on receipt, because clock estimation depends on their arrival times.
 pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRoster, stop: &CancellationToken) {
     loop {
         let inbound = tokio::select! {
@@ -296,11 +317,13 @@ pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRos
     }
 }
 
-/// Hands votes' results to the tree as soon as they are final, until cancelled; `finals` changes with every final block.
+/// Reloads the event rules from the ledger after every final block, until `stop` is cancelled.
+///
+/// The caller must notify `finals` on every final block, so that governance decisions take effect immediately.
 pub async fn follow_rules<T>(handle: &ArrivalHandle, finals: &mut watch::Receiver<T>, stop: &CancellationToken) {
     loop {
         if let Err(error) = handle.refresh_rules() {
-            tracing::warn!(%error, "the rules of events can't be read from the ledger");
+            tracing::warn!(%error, "failed to read event rules from the ledger");
         }
         tokio::select! {
             () = stop.cancelled() => return,

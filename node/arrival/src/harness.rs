@@ -1,63 +1,66 @@
-//! The truth about releases and pauses on this machine, which the mesh never reads, and faults planted in its agents; only on local
-//! test networks.
+//! Test harness for local test networks: records ground truth about releases and pauses, and injects faults into
+//! agents.
+//!
+//! The mesh protocol never reads the ground truth.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_core::event::EventId;
-use mesh30k_core::hosted::HarnessRecord;
+use hashlink::LinkedHashMap;
+use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_arrival_core::hosted::HarnessRecord;
 use mesh30k_ledger::types::{AgentId, Hash};
 
-use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
-
-/// Events remembered.
+/// Maximum number of events kept.
 const EVENTS_MAX: usize = 32;
-/// Agents and slots they release, remembered per event; a host has far fewer.
+/// Maximum number of release records kept per event. A real host has far fewer.
 const AGENTS_MAX: usize = 8_192;
-/// Freezes and thaws remembered.
+/// Maximum number of freezes and thaws kept.
 const PAUSES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 struct Records {
-    events: BTreeMap<EventId, BTreeMap<Place, Truth>>,
-    order: VecDeque<EventId>,
+    events: LinkedHashMap<EventId, BTreeMap<SlotAgent, GroundTruth>>,
     pauses: VecDeque<PauseRow>,
     faults: BTreeMap<AgentId, Fault>,
 }
 
-/// A slot and who releases it. A standby may be hosted beside the agent it stands by for, and each has a clock of its own.
-type Place = (AgentId, AgentId);
+/// A pair of agent ids: the primary, and the agent that actually did the work. Both are needed because a primary and
+/// its standby may share a host but have separate clocks.
+type SlotAgent = (AgentId, AgentId);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Truth {
+struct GroundTruth {
     record: Option<HarnessRecord>,
     clock_error_us: Option<i64>,
 }
 
-/// Where hosted agents' true times are noted. Clones are the same; a disabled one keeps nothing.
+/// Records the true timings of hosted agents. Clones share their records; a disabled harness records nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Harness(Option<Arc<Mutex<Records>>>);
 
 impl Harness {
-    /// A harness that keeps records.
+    /// Creates a harness that keeps records.
     #[must_use]
     pub fn enabled() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// One that keeps nothing.
+    /// Creates a harness that keeps no records.
     #[must_use]
     pub const fn disabled() -> Self {
         Self(None)
     }
 
-    /// Whether it keeps records.
+    /// Returns whether the harness keeps records.
     #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
-    /// The lead told `agent`, for a slot, an instant of its clock that is `clock_error_us` after the true one.
+    /// Records the error in the target time sent to `agent`. `clock_error_us` is positive if that time was late. `slot`
+    /// is the id of the primary.
     pub fn note_target(&self, event: EventId, slot: AgentId, agent: AgentId, clock_error_us: i64) {
         if let Some(mut records) = self.lock()
             && let Some(truth) = records.truth(event, (slot, agent))
@@ -66,7 +69,7 @@ impl Harness {
         }
     }
 
-    /// An agent is done with a slot; of two releases by it the first counts.
+    /// Records that an agent finished its work in an event. If the agent releases twice, only the first release counts.
     pub fn note_record(&self, record: HarnessRecord) {
         if let Some(mut records) = self.lock()
             && let Some(truth) = records.truth(record.event, (record.slot, record.agent))
@@ -76,19 +79,20 @@ impl Harness {
         }
     }
 
-    /// A freeze or thaw reached the agents of this host.
+    /// Records that a freeze or thaw reached this host's agents.
     pub fn note_pause(&self, row: PauseRow) {
         let Some(mut records) = self.lock() else { return };
-        // One order may reach the agents in several steps: the last one counts.
-        records.pauses.retain(|known| known.order != row.order);
+        // One freeze or thaw command may be applied in several steps. Keep only the record of the last step.
+        records.pauses.retain(|known| known.freeze != row.freeze);
         if records.pauses.len() >= PAUSES_MAX {
             records.pauses.pop_front();
         }
         records.pauses.push_back(row);
     }
 
-    /// True releases by the agents hosted here; none when disabled. Who never released is not in it; a slot that its agent and
-    /// its standby released is in it twice.
+    /// Returns the true release times of this node's agents, or `None` if the harness is disabled.
+    ///
+    /// Agents that never released are omitted. An agent appears twice if both it and its standby released a result.
     #[must_use]
     pub fn releases(&self, event: EventId) -> Option<Vec<ReleaseRow>> {
         let records = self.lock()?;
@@ -96,13 +100,13 @@ impl Harness {
         Some(truths.into_iter().flatten().filter_map(|(_, truth)| truth.row()).collect())
     }
 
-    /// Freezes and thaws, newest first; none when disabled.
+    /// Returns the recorded freezes and thaws, newest first, or `None` if the harness is disabled.
     #[must_use]
     pub fn pauses(&self) -> Option<Vec<PauseRow>> {
         Some(self.lock()?.pauses.iter().rev().cloned().collect())
     }
 
-    /// An agent misbehaves from now on, or no longer.
+    /// Injects a fault into an agent, or clears it if `fault` is `None`.
     pub fn set_fault(&self, agent: AgentId, fault: Option<Fault>) {
         let Some(mut records) = self.lock() else { return };
         records.faults.remove(&agent);
@@ -111,19 +115,20 @@ impl Harness {
         }
     }
 
-    /// Whether this fault is planted in the agent.
+    /// Returns whether this fault is injected into the agent.
     #[must_use]
     pub fn has(&self, agent: AgentId, fault: Fault) -> bool {
         self.lock().is_some_and(|records| records.faults.get(&agent) == Some(&fault))
     }
 
-    /// Whether it is planted in any.
+    /// Returns whether this fault is injected into any agent.
     #[must_use]
     pub fn has_any(&self, fault: Fault) -> bool {
         self.lock().is_some_and(|records| records.faults.values().any(|planted| *planted == fault))
     }
 
-    /// The truth, unless the agent has this fault. All who have it say the same, as if they had agreed on it.
+    /// Returns `truth`, or a wrong hash if the agent has this fault. All faulty agents return the same wrong hash, as
+    /// if colluding.
     #[must_use]
     pub fn distort(&self, agent: AgentId, fault: Fault, truth: Hash) -> Hash {
         if self.has(agent, fault) { Hash::of(truth.as_bytes()) } else { truth }
@@ -135,17 +140,15 @@ impl Harness {
 }
 
 impl Records {
-    /// What is known of one place in one event; none beyond [`AGENTS_MAX`].
-    fn truth(&mut self, event: EventId, place: Place) -> Option<&mut Truth> {
+    /// Returns the record for one agent's work in an event, or `None` if a new record would exceed [`AGENTS_MAX`].
+    fn truth(&mut self, event: EventId, place: SlotAgent) -> Option<&mut GroundTruth> {
         if !self.events.contains_key(&event) {
-            if self.order.len() >= EVENTS_MAX
-                && let Some(oldest) = self.order.pop_front()
-            {
-                self.events.remove(&oldest);
+            if self.events.len() >= EVENTS_MAX {
+                self.events.pop_front();
             }
-            self.order.push_back(event);
+            self.events.insert(event, BTreeMap::new());
         }
-        let places = self.events.entry(event).or_default();
+        let places = self.events.get_mut(&event)?;
         if places.len() >= AGENTS_MAX && !places.contains_key(&place) {
             return None;
         }
@@ -153,7 +156,7 @@ impl Records {
     }
 }
 
-impl Truth {
+impl GroundTruth {
     fn row(&self) -> Option<ReleaseRow> {
         let record = self.record?;
         Some(ReleaseRow {
@@ -169,10 +172,11 @@ impl Truth {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use mesh30k_core::event::Strategy;
-    use mesh30k_core::time::TimeUs;
+    use mesh30k_arrival_core::event::Strategy;
     use mesh30k_ledger::types::{AgentClass, Hash};
+    use mesh30k_types::time::TimeUs;
+
+    use super::*;
 
     fn event(n: u8) -> EventId {
         EventId::new(TimeUs(1_000 * i64::from(n)), &[n; 32])
@@ -194,19 +198,19 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_scored_against_t_with_the_clock_error_beside_it() {
+    fn release_row_has_release_and_clock_errors() {
         let harness = Harness::enabled();
         harness.note_target(event(1), AgentId(7), AgentId(7), -40);
-        assert_eq!(harness.releases(event(1)).unwrap().len(), 0, "told is not released");
+        assert_eq!(harness.releases(event(1)).unwrap().len(), 0, "a target is not a release");
         harness.note_record(record(event(1), Some(10_250)));
         let rows = harness.releases(event(1)).unwrap();
         assert_eq!((rows[0].error_us, rows[0].armed_us, rows[0].clock_error_us), (250, Some(-1_000), Some(-40)));
         harness.note_record(record(event(2), None));
-        assert!(harness.releases(event(2)).unwrap().is_empty(), "a conflict is no release");
+        assert!(harness.releases(event(2)).unwrap().is_empty(), "a conflict is not a release");
     }
 
     #[test]
-    fn an_agent_and_its_standby_on_one_host_keep_a_truth_each() {
+    fn primary_and_standby_have_separate_records() {
         let harness = Harness::enabled();
         let standby = HarnessRecord { agent: AgentId(8), ..record(event(1), Some(10_090)) };
         harness.note_target(event(1), AgentId(7), AgentId(7), -40);
@@ -218,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_events_are_kept_and_a_disabled_one_keeps_none() {
+    fn keeps_recent_events_only_when_enabled() {
         let harness = Harness::enabled();
         for n in 0..=32 {
             harness.note_record(record(event(n), Some(10_000)));
@@ -231,11 +235,11 @@ mod tests {
     }
 
     #[test]
-    fn of_one_order_the_last_step_counts() {
+    fn last_step_of_freeze_command_counts() {
         let harness = Harness::enabled();
         for (order, paused) in [(1, 3), (2, 5), (1, 4)] {
             let order = Hash([order; 32]);
-            harness.note_pause(PauseRow { order, in_scope: 5, paused, paused_at_us: 9 });
+            harness.note_pause(PauseRow { freeze: order, in_scope: 5, paused, paused_at_us: 9 });
         }
         let paused: Vec<u64> = harness.pauses().unwrap().iter().map(|row| row.paused).collect();
         assert_eq!(paused, vec![4, 5]);

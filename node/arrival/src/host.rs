@@ -1,71 +1,72 @@
-//! The host's role: runs this node's agents, releases them at T, and passes their answers on to their leads.
+//! The host role: runs this node's agents, releases their results at the target time T, and sends their answers to
+//! their cluster leads.
 
-mod figures;
+mod latencies;
 mod pace;
+mod participants;
 mod quiet;
-mod seats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_core::event::{AnswerBody, EventId, HostMessage, HostReply, Strategy};
-use mesh30k_core::hosted::{HostedAction, HostedAgent, HostedAgents, ReplayedEnvironment};
-use mesh30k_core::lead::Tenure;
-use mesh30k_core::time::TimeUs;
+use mesh30k_api::harness::{Fault, PauseRow};
+use mesh30k_arrival_core::event::{AnswerBody, EventId, HostMessage, HostReply, Strategy};
+use mesh30k_arrival_core::hosted::{Emulation, HostedAction, HostedAgent, HostedAgents};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope};
+use mesh30k_membership_core::lead::Tenure;
+use mesh30k_types::time::TimeUs;
 
-use self::figures::AgentFigures;
-use self::pace::Pace;
-use self::quiet::{Quiet, Spell};
-use self::seats::Seats;
-use super::book::{Book, EVENTS_MAX};
+use self::latencies::AgentLatencies;
+use self::pace::WakePolicy;
+use self::participants::Participants;
+use self::quiet::{QuietPeriod, QuietSchedule};
 use super::bundle::Bundles;
 use super::context::Context;
-use super::question::{Question, SelfKnowledge};
+use super::fifo_cache::{EVENTS_MAX, FifoCache};
+use super::question::{AgentFacts, Question};
 use super::refusal::Refusal;
 use super::shared::Shared;
 use super::view::{Now, Rules};
-use super::wire::{Bundled, Estimate, Message, Said, SaidGroup};
-use mesh30k_api::harness::{Fault, PauseRow};
+use super::wire::{AnswerGroup, Bundled, Estimate, EventAnswers, Message};
 
-/// What is kept of an event that was staged here.
+/// The host's record of a received event.
 #[derive(Clone, Copy)]
 struct StagedEvent {
     target: TimeUs,
     question: Option<Question>,
     weightless: bool,
-    /// Only where agents hold until T is it a failure to be ready after it.
+    /// Whether the event uses the hold strategy. A late result lowers an agent's reliability only with this strategy.
     holds: bool,
 }
 
 pub(super) struct Host {
-    agents: HostedAgents<Option<ReplayedEnvironment>>,
-    /// The same agents, as the ledger has them.
+    agents: HostedAgents<Emulation>,
+    /// The ledger records of the hosted agents.
     list: BTreeMap<AgentId, HostedAgent>,
     frozen: BTreeSet<AgentId>,
-    figures: AgentFigures,
-    quiet: Quiet,
-    seats: Seats,
-    staged: Book<EventId, StagedEvent>,
-    /// Who acted last for the clusters of these agents, by their own word.
+    latencies: AgentLatencies,
+    quiet: QuietSchedule,
+    participants: Participants,
+    staged: FifoCache<EventId, StagedEvent>,
+    /// Maps each cluster to the newest lease seen in incoming messages, and to its holder.
     acting: BTreeMap<ClusterId, (NodeId, Tenure)>,
-    /// What the agents call their context.
+    /// The context hash that the hosted agents report.
     context_hash: Hash,
 }
 
 impl Host {
-    pub(super) fn new(context: &Context, agents: HostedAgents<Option<ReplayedEnvironment>>) -> Self {
+    pub(super) fn new(context: &Context, agents: HostedAgents<Emulation>) -> Self {
         Self {
             agents,
             list: BTreeMap::new(),
             frozen: BTreeSet::new(),
-            figures: AgentFigures::default(),
-            quiet: Quiet::new(context.me.0),
-            seats: Seats::default(),
-            staged: Book::new(EVENTS_MAX),
+            latencies: AgentLatencies::default(),
+            quiet: QuietSchedule::new(context.me.0),
+            participants: Participants::default(),
+            staged: FifoCache::new(EVENTS_MAX),
             acting: BTreeMap::new(),
             context_hash: context_hash(&context.chain, &context.rules),
         }
@@ -75,7 +76,7 @@ impl Host {
         self.context_hash = context_hash(&context.chain, &context.rules);
     }
 
-    /// The roster changed: makes the hosted agents those that the ledger gives to this node.
+    /// Handles a roster change: adds and removes hosted agents to match the ledger.
     pub(super) fn on_moved(&mut self, context: &Context, now: &Now) {
         let hosted = context.topology.roster().hosted_by(context.me).map(|agent| {
             let (class, capabilities, cluster) = (agent.class, agent.capabilities.0, agent.cluster);
@@ -91,29 +92,29 @@ impl Host {
             }
             self.agents.add(now.wall_us, *spec);
         }
-        self.figures.retain(wanted.keys().copied());
+        self.latencies.retain(wanted.keys().copied());
         context.shared.metrics.agents.set(i64::try_from(wanted.len()).unwrap_or(i64::MAX));
         self.list = wanted;
     }
 
-    /// Pauses and resumes agents as the freezes say.
+    /// Pauses and resumes agents according to the active freezes.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
         let is_frozen = |agent, cluster| context.freezes.is_frozen(agent, cluster, now.mesh);
         let change = self.agents.set_frozen(is_frozen);
         self.frozen = self.list.values().filter(|a| is_frozen(a.agent, a.cluster)).map(|a| a.agent).collect();
-        if let Some((order, _)) = context.freezes.last_order
+        if let Some((order, _)) = context.freezes.last_command
             && (change.paused > 0 || change.resumed > 0)
         {
             let paused = change.total_paused as u64;
             let in_scope = paused.max(change.resumed as u64);
             let paused_at_us = context.clock.now().wall_us;
-            context.shared.harness.note_pause(PauseRow { order, in_scope, paused, paused_at_us });
+            context.shared.harness.note_pause(PauseRow { freeze: order, in_scope, paused, paused_at_us });
         }
     }
 
-    /// Does what is due at the agents.
+    /// Runs the due timers of hosted agents and attached programs.
     pub(super) fn poll(&mut self, context: &mut Context) {
-        self.poll_seats(context);
+        self.poll_participants(context);
         let now_us = context.clock.now().wall_us;
         if self.agents.next_wakeup_us().is_some_and(|at| at <= now_us) {
             let actions = self.agents.poll(now_us);
@@ -121,36 +122,44 @@ impl Host {
         }
     }
 
-    /// When there is something to do, by the machine's clock.
+    /// Returns the time of the next timer (wall clock).
     pub(super) fn next_wakeup_us(&self, context: &Context) -> Option<i64> {
-        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.seats.next_wakeup_us(context)]
+        [self.agents.next_wakeup_us(), self.quiet.next_us(), self.participants.next_wakeup_us(context)]
             .into_iter()
             .flatten()
             .min()
     }
 
-    /// Whether the instants around some T have come, in which nothing but releases should be done.
+    /// Returns whether a quiet period is due. During this short period around the target time, the thread only releases
+    /// agents' results.
     pub(super) fn is_quiet_due(&self, now_us: i64) -> bool {
         self.quiet.next_us().is_some_and(|at| at <= now_us)
     }
 
-    /// In the instants around T: agents are released, and what they have to say waits. Returns when these are over; at once at
-    /// other times.
+    /// Runs a quiet period around the target time. The host releases agents' results, but sends their replies only
+    /// afterwards.
+    ///
+    /// Blocks until the period ends. Returns immediately if no quiet period is due.
     pub(super) fn release_around_target(&mut self, context: &mut Context) {
-        let Some(Spell { due_us, released_us, end_us }) = self.quiet.enter(context.clock.now().wall_us) else { return };
+        let Some(QuietPeriod { due_us, released_us, end_us }) = self.quiet.enter(context.clock.now().wall_us) else {
+            return;
+        };
         let (mut due_us, mut waiting) = (due_us, Vec::new());
-        for (end_us, mut pace) in [(released_us, Pace::Alone), (end_us, Pace::Late)] {
+        for (end_us, mut pace) in [(released_us, WakePolicy::Uncontended), (end_us, WakePolicy::Late)] {
             loop {
                 let now_us = context.clock.now().wall_us;
                 waiting.extend(self.agents.poll_around_target(now_us));
-                self.poll_seats(context);
+                self.poll_participants(context);
                 if now_us >= end_us {
                     break;
                 }
                 pace = pace.woken(due_us, now_us);
                 let next_us = self.agents.next_around_target_us(pace.together_us()).unwrap_or(end_us);
                 due_us = next_us.max(now_us.saturating_add(pace.apart_us())).min(end_us);
-                due_us = self.seats.next_wakeup_us(context).map_or(due_us, |seat_us| seat_us.min(due_us));
+                due_us = self
+                    .participants
+                    .next_wakeup_us(context)
+                    .map_or(due_us, |participant_us| participant_us.min(due_us));
                 sleep_until(context, due_us);
             }
         }
@@ -166,7 +175,7 @@ impl Host {
                     if let Some(error_us) = record.release_error_us().filter(|_| record.strategy != Strategy::AtOnce) {
                         context.shared.metrics.observe_release(error_us);
                     }
-                    context.shared.attendances().on_record(&record, context.clock.now().wall_at(record.target));
+                    context.shared.participation().on_record(&record, context.clock.now().wall_at(record.target));
                     context.shared.harness.note_record(record);
                 }
             }
@@ -176,7 +185,7 @@ impl Host {
         }
     }
 
-    /// The message of a cluster's lead, with the right by which it speaks.
+    /// Handles a message from a cluster lead, after checking that its lease (`tenure`) is valid.
     pub(super) fn on_message(
         &mut self,
         context: &mut Context,
@@ -211,7 +220,7 @@ impl Host {
         }
         self.note(context, now, message);
         self.agents.on_message(now.wall_us, message);
-        self.tell_programs(context, now, cluster, message);
+        self.notify_programs(context, now, cluster, message);
         if let HostMessage::Stage(signed) = message
             && Question::of(&signed.event) == Some(Question::Unknown)
         {
@@ -221,7 +230,7 @@ impl Host {
         Ok(())
     }
 
-    /// What the host itself keeps of a message to its agents.
+    /// Updates the host's own records from a message addressed to its agents.
     fn note(&mut self, context: &Context, now: &Now, message: &HostMessage) {
         if let HostMessage::Cancel { event, .. } = message {
             context.shared.forget(*event);
@@ -229,7 +238,7 @@ impl Host {
         if let HostMessage::Stage(signed) = message {
             let event = &signed.event;
             context.shared.expect(event.id, event.target, now.mesh);
-            context.shared.attendances().on_heard(event.id, event.target, event.strategy, now.mesh);
+            context.shared.participation().on_announced(event.id, event.target, event.strategy, now.mesh);
             let question = Question::of(event);
             if event.strategy == Strategy::Hold {
                 self.quiet.expect(now.wall_at(event.target));
@@ -257,7 +266,7 @@ impl Host {
         }
     }
 
-    /// A lead says how it sees agents here.
+    /// Handles a cluster lead's latency estimates for this node's agents.
     pub(super) fn on_estimates(
         &mut self,
         context: &Context,
@@ -268,18 +277,20 @@ impl Host {
     ) -> Result<(), Refusal> {
         context.check_lead(from, cluster, tenure, now)?;
         context.check_agents(cluster, estimates.iter().map(|estimate| estimate.agent))?;
-        estimates.iter().for_each(|estimate| self.figures.on_estimate(estimate));
+        estimates.iter().for_each(|estimate| self.latencies.on_estimate(estimate));
         Ok(())
     }
 
-    /// To whoever acts for the cluster now: by the lease table, or a newer right that was shown to this host.
+    /// Returns the holder of the cluster's newest known lease. The lease may come from the lease table or from an
+    /// incoming message.
     fn lead_of(&self, context: &Context, cluster: ClusterId) -> Option<NodeId> {
         let listed = context.view.lead(cluster, context.clock.now().mesh);
         let acting = self.acting.get(&cluster).copied();
         listed.into_iter().chain(acting).max_by_key(|(_, tenure)| *tenure).map(|(node, _)| node)
     }
 
-    /// Answers to questions at once, others with what else goes to their lead.
+    /// Sends a reply immediately if it answers a question. Otherwise batches the reply with other items for the same
+    /// cluster lead.
     fn send_reply(&mut self, context: &mut Context, reply: HostReply, bundles: &mut Bundles) {
         let said = self.said(&context.shared, &reply);
         match self.lead_of(context, reply.cluster) {
@@ -289,15 +300,15 @@ impl Host {
         }
     }
 
-    /// What the agents of a reply say to the questions of their events; their work is measured by the way.
-    fn said(&mut self, shared: &Shared, reply: &HostReply) -> Vec<Said> {
+    /// Computes the agents' answers to event questions. Also records their processing times and whether they were late.
+    fn said(&mut self, shared: &Shared, reply: &HostReply) -> Vec<EventAnswers> {
         let mut said: BTreeMap<EventId, BTreeMap<String, Vec<AgentId>>> = BTreeMap::new();
         for answer in &reply.answers {
             let staged = match answer.body {
                 AnswerBody::Armed { event, .. } | AnswerBody::Released { event, .. } => self.staged.get(&event),
                 AnswerBody::Probe { .. } | AnswerBody::Conflict { .. } | AnswerBody::GaveUp { .. } => None,
             };
-            self.figures.on_answer(answer, staged.is_some_and(|staged| staged.weightless));
+            self.latencies.on_answer(answer, staged.is_some_and(|staged| staged.weightless));
             if let AnswerBody::Released { late, .. } = answer.body
                 && answer.agent == answer.slot
                 && staged.is_some_and(|staged| staged.holds)
@@ -313,31 +324,35 @@ impl Host {
                     spec.is_attached() && shared.programs.get().and_then(|all| all.program(spec.agent)).is_none();
                 let context = shared.harness.distort(spec.agent, Fault::WrongContext, self.context_hash);
                 let question = match question {
-                    Question::Digest(truth) => Question::Digest(shared.harness.distort(spec.agent, Fault::Lie, truth)),
+                    Question::Digest(truth) => {
+                        Question::Digest(shared.harness.distort(spec.agent, Fault::WrongOutput, truth))
+                    }
                     other => other,
                 };
-                let known = SelfKnowledge { context, class: spec.class, frozen, vacant };
+                let known = AgentFacts { context, class: spec.class, frozen, vacant };
                 if let Some(text) = question.answer(&known) {
                     said.entry(event).or_default().entry(text).or_default().push(answer.slot);
                 }
             }
         }
-        let group = |(answer, slots)| SaidGroup { answer, slots };
+        let group = |(answer, slots)| AnswerGroup { answer, slots };
         said.into_iter()
-            .map(|(event, groups)| Said { event, groups: groups.into_iter().map(group).collect() })
+            .map(|(event, groups)| EventAnswers { event, groups: groups.into_iter().map(group).collect() })
             .collect()
     }
 
-    /// Leaves the agents' figures for the heartbeat.
+    /// Publishes the agents' metrics for the heartbeat.
     pub(super) fn publish(&mut self, shared: &Shared) {
-        let figures = self.figures.impedances().into_iter();
-        let agents = figures
-            .map(|(agent, impedance)| (agent, (impedance, self.figures.drift_ppm(agent), self.frozen.contains(&agent))))
+        let latencies = self.latencies.impedances().into_iter();
+        let agents = latencies
+            .map(|(agent, impedance)| {
+                (agent, (impedance, self.latencies.drift_ppm(agent), self.frozen.contains(&agent)))
+            })
             .collect();
         shared.set_measured(self.context_hash, agents);
     }
 
-    /// What its agents refused or noticed, by kind.
+    /// Returns the fault counters of the hosted agents, by kind.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         self.agents.counters().rows().into_iter()
     }
@@ -348,7 +363,8 @@ fn sleep_until(context: &Context, wall_us: i64) {
     thread::sleep(Duration::from_micros(u64::try_from(pause_us).unwrap_or(0)));
 }
 
-/// What an agent calls its context: the chain and the rules it acts by. Hosts that know of the same votes agree.
+/// Computes an agent's context hash from the chain and the current rules. Two hosts get the same hash if they have
+/// applied the same governance decisions.
 pub(super) fn context_hash(chain: &ChainContext, rules: &Rules) -> Hash {
     let params = [rules.params.arm_probability.to_le_bytes(), rules.params.hold_margin_us.to_le_bytes()].concat();
     Hash::derive("mesh30k agent context v1", &[&encode(chain), &encode(&rules.operators), &params])

@@ -1,53 +1,57 @@
-//! The lead's role: measures the agents of its clusters, tells each early enough, and sums up what their hosts answer.
+//! The cluster lead role: measures the agents of its clusters, sends each agent its prepare message early enough, and
+//! aggregates the hosts' replies.
 //!
-//! How early each agent is told is decided by [`LeadMachine`], in `node/core/src/event/lead`.
+//! [`LeadMachine`] (in `node/arrival/core/src/event/lead`) computes each agent's lead time.
 
 mod cluster;
 mod digests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_core::event::{AnswerBody, DownMessage, HostMessage, HostReply, LeadAction, LeadMachine, UpMessage};
-use mesh30k_core::lead::Tenure;
-use mesh30k_core::time::TimeUs;
+use mesh30k_arrival_core::event::{
+    AnswerBody, DownMessage, HostMessage, HostReply, LeadAction, LeadMachine, UpMessage,
+};
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope};
+use mesh30k_membership_core::lead::Tenure;
+use mesh30k_types::time::TimeUs;
 
 use self::cluster::LedCluster;
 use self::digests::Digests;
-use super::answers::AnswerBook;
+use super::answers::AnswerStore;
+use super::authorisation::Origins;
 use super::bundle::{Bundles, chunks};
 use super::context::Context;
 use super::refusal::Refusal;
-use super::rights::Origins;
 use super::view::Now;
-use super::wire::{Bundled, ClusterLeadTimes, Message, Said};
+use super::wire::{Bundled, ClusterLeadTimes, EventAnswers, Message};
 
-/// What a lead measured is kept this long after its lease ended, for leases come back.
+/// A cluster's measurements are kept this long after its lease ends, because the node may regain the lease.
 const PARKED_US: i64 = 30_000_000;
-/// Reports in one message: some 16 KiB.
+/// Maximum reports per message (about 16 KiB).
 const REPORTS_MAX: usize = 32;
-/// How often leads tell hosts how they see their agents, and how often when nothing happens.
+/// Intervals for sending latency estimates to hosts. The first applies if any cluster is active, and the second if all
+/// are idle.
 const ESTIMATES_EVERY_US: i64 = 5_000_000;
 const ESTIMATES_IDLE_US: i64 = 15_000_000;
 
 #[derive(Default)]
 pub(super) struct Lead {
     clusters: BTreeMap<ClusterId, LedCluster>,
-    /// By how much this node's mesh time was corrected when that was last looked at.
+    /// Cumulative correction of this node's mesh time, as of the last check.
     corrected_us: i64,
-    /// What the clusters need, by coordinator, until it is sent at the end of the same turn.
+    /// Maps each coordinator to its pending lead-time reports. Flushed at the end of the current loop iteration.
     reports: BTreeMap<NodeId, Vec<ClusterLeadTimes>>,
-    /// What there is to say to hosts without haste, until the end of the same turn.
+    /// Pending non-urgent messages to hosts. Flushed at the end of the current loop iteration.
     bundles: Bundles,
-    /// When hosts are told next how their agents are seen from here (machine's clock).
+    /// Next time to send latency estimates to hosts (wall clock).
     next_estimates_us: i64,
     origins: Origins,
-    answers: AnswerBook,
+    answers: AnswerStore,
     digests: Digests,
 }
 
 impl Lead {
-    /// What was measured follows this node's mesh time where that was corrected.
+    /// Shifts all stored measurements if this node's mesh time was adjusted since the last call.
     pub(super) fn follow_clock(&mut self, context: &Context) {
         let corrected_us = context.clock.now().corrected_us;
         let by_us = corrected_us.saturating_sub(std::mem::replace(&mut self.corrected_us, corrected_us));
@@ -56,7 +60,7 @@ impl Lead {
         }
     }
 
-    /// Makes the led clusters those whose lease this node holds; true when one came or came back.
+    /// Updates the tracked clusters to match this node's leases. Returns `true` if a cluster was added or regained.
     pub(super) fn refresh(&mut self, context: &Context, now: &Now, moved: bool) -> bool {
         let mut added = false;
         let (topology, held) = (&context.topology, context.view.led_by(context.me, now.mesh));
@@ -89,7 +93,7 @@ impl Lead {
         !known || returned
     }
 
-    /// After a vote: what the clusters need is said at once, not at the next turn.
+    /// Applies changed rules and sends new lead-time reports immediately, without waiting for the report timer.
     pub(super) fn on_rules(&mut self, context: &mut Context, now: &Now) {
         for led in self.clusters.values_mut() {
             led.machine_mut().set_params(context.rules.params);
@@ -103,7 +107,7 @@ impl Lead {
         self.send_reports(context);
     }
 
-    /// Tells the machines whom not to prepare: the frozen and the quarantined.
+    /// Excludes frozen and quarantined agents from events.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
         for (cluster, led) in &mut self.clusters {
             let agents = context.topology.agents_of(*cluster).into_iter().map(|link| link.agent);
@@ -115,22 +119,22 @@ impl Lead {
         }
     }
 
-    /// Whether the cluster's lease is held here, as far as this thread has looked.
+    /// Returns whether this node held the cluster's lease at the last refresh.
     pub(super) fn leads(&self, cluster: ClusterId) -> bool {
         self.clusters.get(&cluster).is_some_and(LedCluster::is_held)
     }
 
-    /// The clusters whose lease is held.
+    /// Returns the clusters that this node currently leads.
     pub(super) fn held(&self) -> impl Iterator<Item = (ClusterId, &LedCluster)> {
         self.clusters.iter().filter(|(_, led)| led.is_held()).map(|(cluster, led)| (*cluster, led))
     }
 
-    /// All clusters something is known of.
+    /// Returns all tracked clusters, including those whose lease ended recently.
     pub(super) fn clusters(&self) -> Vec<ClusterId> {
         self.clusters.keys().copied().collect()
     }
 
-    /// Does what is due in a cluster; false when nothing was.
+    /// Runs a cluster's due timers. Returns `false` if none were due.
     pub(super) fn poll(&mut self, context: &mut Context, cluster: ClusterId) -> bool {
         let now = context.clock.now().mesh;
         let Some(led) = self.clusters.get_mut(&cluster).filter(|led| led.is_held()) else { return false };
@@ -146,7 +150,7 @@ impl Lead {
         self.clusters.values_mut().filter(|led| led.is_held()).filter_map(LedCluster::next_wakeup).min()
     }
 
-    /// Sends what all clusters together have for a node.
+    /// Flushes the pending messages of all clusters, batched per destination node.
     pub(super) fn send_planned(&mut self, context: &mut Context) {
         self.plan_estimates(context);
         for (to, items) in self.bundles.take_frames() {
@@ -156,7 +160,8 @@ impl Lead {
         self.send_reports(context);
     }
 
-    /// Clocks are measured from when the exchange leaves, not from when its cluster was looked at.
+    /// Records the actual send time of probes, which clock estimation needs. It is later than the poll time because
+    /// probes are batched.
     fn note_probes(&mut self, now: TimeUs, items: &[Bundled]) {
         for item in items {
             if let Bundled::Probe { probe, .. } = item
@@ -167,7 +172,7 @@ impl Lead {
         }
     }
 
-    /// Now and then, for all led clusters together: how their agents are seen from here.
+    /// Periodically queues latency estimates for the hosts of each cluster.
     fn plan_estimates(&mut self, context: &Context) {
         let now = context.clock.now();
         if now.wall_us < self.next_estimates_us {
@@ -184,11 +189,12 @@ impl Lead {
         }
     }
 
-    /// What clusters need leaves together, one message for each coordinator.
+    /// Sends the pending lead-time reports, batched per coordinator.
     fn send_reports(&mut self, context: &mut Context) {
         for (coordinator, reports) in std::mem::take(&mut self.reports) {
             for mut reports in chunks(reports, REPORTS_MAX) {
-                // The parent learns from it how long the way takes, not how long the other clusters took to sum up.
+                // The coordinator derives the hop delay from this timestamp. Set it just before sending, so that the
+                // delay excludes the time spent computing reports.
                 let sent_at = context.clock.now().mesh;
                 reports.iter_mut().for_each(|led| led.report.sent_at = sent_at);
                 context.transport.send(coordinator, Message::LeadTimes { reports });
@@ -196,7 +202,7 @@ impl Lead {
         }
     }
 
-    /// A coordinator's message.
+    /// Handles a message from a coordinator.
     pub(super) fn on_down(
         &mut self,
         context: &mut Context,
@@ -220,14 +226,14 @@ impl Lead {
         Ok(())
     }
 
-    /// Answers of a host's agents; `arrived` is when they came, which is what clocks are measured by.
+    /// Handles answers from a host's agents. `arrived` is their receive time, which clock estimation uses.
     pub(super) fn on_reply(
         &mut self,
         context: &mut Context,
         arrived: &Now,
         from: NodeId,
         reply: &HostReply,
-        said: &[Said],
+        said: &[EventAnswers],
     ) -> Result<(), Refusal> {
         if reply.host != from {
             return Err(Refusal::NotHost { node: from, host: reply.host });
@@ -243,11 +249,11 @@ impl Lead {
             if total > released {
                 return Err(Refusal::Answers { event: said.event, said: total, released });
             }
-            // Before the machine hears of it, for it may sum up at once.
+            // Record the answers before passing the reply to the state machine, which may emit its summary immediately.
             let is_member = |slot: AgentId| {
                 context.topology.cluster_of(slot) == Some(cluster) && !context.quarantined.contains(&slot)
             };
-            self.answers.add(said.event, scope, &self.digests.sift(context, reply, said), is_member);
+            self.answers.add(said.event, scope, &self.digests.filter_valid(context, reply, said), is_member);
         }
         let actions = led.machine_mut().on_reply(arrived.mesh, reply);
         self.act(context, cluster, actions);
@@ -275,22 +281,24 @@ impl Lead {
                         None => context.shared.count("no_parent"),
                     }
                 }
-                LeadAction::ToParent(UpMessage::Aggregate(aggregate)) => {
-                    let origin = self.origins.of(aggregate.event, scope);
-                    let answers = self.answers.sum(aggregate.event, scope).to_wire();
-                    let up = Message::Up { tenure: Some(tenure), message: UpMessage::Aggregate(aggregate), answers };
+                LeadAction::ToParent(message) => {
+                    let Some(event) = message.event() else { continue };
+                    let origin = self.origins.of(event, scope);
+                    let answers = self.answers.sum(event, scope).to_wire();
+                    let up = Message::Up { tenure: Some(tenure), message, answers };
                     context.transport.send_up(origin.or_else(|| context.view.coordinator(cluster.sector)), up);
                 }
             }
         }
     }
 
-    /// Machine agents that are up in the clusters led, and those of them whose links are measured.
+    /// Returns the number of live non-human agents in this node's clusters, and how many of them have a measured
+    /// latency.
     pub(super) fn measured_agents(&self) -> (u32, u32) {
         self.held().fold((0, 0), |(all, warm), (_, led)| (all + led.agents, warm + led.warm))
     }
 
-    /// What its machines refused or noticed, by kind.
+    /// Returns the fault counters of the clusters' state machines, by kind.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.clusters.values().flat_map(|led| led.machine().counters().rows())
     }

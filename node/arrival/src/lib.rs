@@ -1,36 +1,56 @@
-//! Events in a node: one thread for the roles that a node may have in them.
+//! The arrival thread: runs a node's roles in synchronised events and councils.
 //!
-//! The `orchestrator` starts an event and hands it to the coordinators of sectors, a `coordinator` to the leads of clusters, a
-//! `lead` to the hosts of agents, each early enough, and a `host` has its agents release at T. A node may be all of these at
-//! once: the `router` gives each message to its role, and what a node sends to itself goes through a queue in the same loop.
-//! Councils of attached agents go from their `convener` straight to the hosts.
+//! An event makes many agents act at the same instant, the target time T, although their network delays and processing
+//! times differ. `docs/concepts/arrival-synchronisation.md` explains the algorithms.
 //!
-//! Timers of events are finer than an async runtime's, so all this lives on a thread of its own that sleeps until the next
-//! instant or the next frame. The roles only act; what to send and when is decided by the machines of
-//! [`mesh30k_core::event`] and [`mesh30k_core::hosted`].
+//! # Data flow
+//!
+//! 1. The `orchestrator` starts an event and sends it to the sector coordinators.
+//! 2. Each `coordinator` forwards it to the cluster leads of its sector.
+//! 3. Each cluster `lead` sends prepare messages to the agents' hosts, early enough for each agent.
+//! 4. Each `host` runs its agents and releases their results at T.
+//!
+//! Summaries travel back up the same tree. Councils of attached agents bypass the tree: the `convener` talks directly
+//! to the hosts.
+//!
+//! A node may have all of these roles at once. The `router` dispatches each message to its role, and messages that a
+//! node sends to itself go through a local queue in the same loop.
+//!
+//! # Main types
+//!
+//! [`start`] spawns the thread from [`ArrivalParts`] and returns an [`ArrivalHandle`]. [`serve`] feeds it network
+//! frames, and [`follow_rules`] feeds it the ledger's rules. [`MeshView`], [`Link`] and [`Programs`] are its interfaces
+//! to the rest of the node.
+//!
+//! # Design
+//!
+//! Events need finer timers than an async runtime offers, so all roles run on one dedicated thread that sleeps until
+//! the next timer or frame. The roles perform the I/O. The sans-IO state machines in [`mesh30k_arrival_core::event`] and
+//! [`mesh30k_arrival_core::hosted`] decide what to send and when.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod answers;
-mod attendance;
-mod book;
+mod authorisation;
 mod bundle;
 mod context;
 mod convener;
 mod coordinator;
+mod fifo_cache;
 mod handle;
 mod harness;
 mod host;
 mod lead;
 mod mailbox;
 mod orchestrator;
+mod participation;
 mod programs;
 mod question;
 mod refusal;
 mod report;
-mod rights;
 mod router;
 mod shared;
+mod span;
 mod thread;
 mod topology;
 mod transport;
@@ -44,24 +64,24 @@ mod tests;
 
 use std::sync::Arc;
 
-use mesh30k_core::hosted::{HostedAgents, ReplayedEnvironment};
+use mesh30k_arrival_core::hosted::{Emulation, HostedAgents};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
 
-pub use attendance::Attendance;
 pub use handle::{ArrivalHandle, follow_rules, serve};
 pub use harness::Harness;
-pub use orchestrator::{Admission, PlanAsk};
+pub use orchestrator::{Admission, PlanParams};
+pub use participation::ParticipationRecord;
 pub use programs::{Cue, EventWork, Program, Programs};
 pub use refusal::EventError;
 pub use topology::Selection;
 pub use view::{ArrivalClock, KeySource, Link, MeshView, Now, P2pLink, Rules, RulesSource};
 pub use warm_up::WarmUp;
 
-use mesh30k_runtime::priority::wake_exactly;
+use mesh30k_runtime::priority::minimise_timer_slack;
 use mesh30k_runtime::roster::SharedRoster;
-use mesh30k_runtime::supervise::vital_thread;
+use mesh30k_runtime::supervise::critical_thread;
 use mesh30k_runtime::telemetry::Metrics;
 
 use self::context::Context;
@@ -71,56 +91,57 @@ use self::router::Router;
 use self::shared::Shared;
 use self::thread::INPUTS_MAX;
 use self::transport::Transport;
-use self::wire::Sealer;
+use self::wire::EnvelopeCodec;
 
-/// What the arrival thread is made of.
+/// Dependencies of the arrival thread.
 pub struct ArrivalParts {
-    /// This node on the ledger.
+    /// This node's id on the ledger.
     pub me: NodeId,
     pub context: ChainContext,
     /// The host key, which signs summaries.
     pub key: KeySource,
     pub roster: SharedRoster,
     pub view: Arc<dyn MeshView>,
-    /// The way to other nodes.
+    /// Transport to other nodes.
     pub link: Box<dyn Link>,
     pub clock: ArrivalClock,
     pub rules: RulesSource,
-    /// Replayed delays and virtual clocks of imitated agents; none for real ones.
-    pub environment: Option<ReplayedEnvironment>,
-    /// Where the truth is noted.
+    /// Replayed delays and virtual clocks for simulated agents. `None` for real agents.
+    pub environment: Emulation,
+    /// Recorder of ground truth for tests.
     pub harness: Harness,
     pub metrics: Metrics,
 }
 
-/// Why the thread did not start.
+/// Error returned when the arrival thread fails to start.
 #[derive(Debug, thiserror::Error)]
 pub enum ArrivalError {
-    /// The rules can't be read.
-    #[error("the ledger can't be read")]
+    /// The rules could not be read from the ledger.
+    #[error("failed to read the ledger")]
     State(#[from] StateError),
-    /// No thread to be had.
-    #[error("the arrival thread can't be started")]
+    /// The OS could not spawn the thread.
+    #[error("failed to start the arrival thread")]
     Thread(#[from] std::io::Error),
 }
 
-/// Starts the arrival thread. Feed it with [`serve`] and [`follow_rules`].
+/// Starts the arrival thread. Run [`serve`] and [`follow_rules`] to supply its input.
 ///
 /// # Errors
-/// [`ArrivalError`].
+/// Returns an [`ArrivalError`] if the rules cannot be read or the thread cannot be spawned.
 pub fn start(parts: ArrivalParts) -> Result<ArrivalHandle, ArrivalError> {
     let rules = (parts.rules)()?;
     let shared = Arc::new(Shared::new(parts.clock, rules, parts.harness, parts.metrics));
     let mut counter = [0_u8; 4];
-    // Without randomness ids start at 0: they still rise with the time.
+    // Without randomness the counter starts at 0. Message ids still increase with time.
     let _ = getrandom::fill(&mut counter);
-    let sealer = Sealer::new(parts.context, parts.me, (*(parts.key)()).clone(), u32::from_le_bytes(counter));
-    let transport = Transport::new(parts.me, parts.link, sealer, parts.key, shared.clone());
+    let envelope_codec =
+        EnvelopeCodec::new(parts.context, parts.me, (*(parts.key)()).clone(), u32::from_le_bytes(counter));
+    let transport = Transport::new(parts.me, parts.link, envelope_codec, parts.key, shared.clone());
     let context = Context::new(parts.context, parts.roster, parts.view, transport, shared.clone());
-    let agents = HostedAgents::within(parts.me, parts.environment);
+    let agents = HostedAgents::new(parts.me, parts.environment);
     let (inputs, waiting) = mailbox(INPUTS_MAX);
-    vital_thread("arrival", move |running| {
-        wake_exactly();
+    critical_thread("arrival", move |running| {
+        minimise_timer_slack();
         let host = Host::new(&context, agents);
         thread::run(Router::new(context, host), &waiting, running);
     })?;

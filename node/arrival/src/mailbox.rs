@@ -1,9 +1,9 @@
-//! The bounded queue to the arrival thread.
+//! A bounded channel to the arrival thread that avoids priority inversion.
 //!
-//! That thread has a higher priority than those which send to it, so a sender wakes it only when it holds no lock any more. A channel of
-//! the standard library wakes its receiver under a lock: on a busy machine the receiver runs at once, waits for that lock, and the
-//! sender, which would give it back, waits behind everybody else. At 100 nodes on two cores this took up to 200 ms, and nobody was
-//! released meanwhile.
+//! The standard library's channel wakes its receiver while holding a lock. The arrival thread has a higher priority
+//! than its senders, so it can preempt the sender and then block on that lock. On a busy machine, the sender must then
+//! wait for the CPU. With 100 nodes on two cores, this stalled all releases for up to 200 ms. This channel releases the
+//! lock before it wakes the receiver.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -33,26 +33,26 @@ impl<T> Mailbox<T> {
     }
 }
 
-/// The end that any thread may send with. The queue is closed when it is dropped.
+/// The sending half, usable from any thread. Dropping it closes the channel.
 pub(super) struct Sender<T>(Arc<Mailbox<T>>);
 
-/// The end of one thread. Nothing more can be sent when it is dropped.
+/// The receiving half, used by a single thread. Dropping it closes the channel.
 pub(super) struct Receiver<T>(Arc<Mailbox<T>>);
 
-/// The queue is full, or nobody receives any more.
+/// Send error: the channel is full or closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct NotTaken;
+pub(super) struct SendError;
 
-/// Why nothing was received.
+/// Receive error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Nothing {
-    /// Nothing came yet.
-    Yet,
-    /// Nothing can come any more.
+pub(super) enum RecvError {
+    /// The channel is empty.
+    Empty,
+    /// The channel is empty and closed.
     Closed,
 }
 
-/// A queue of at most `limit`.
+/// Creates a channel that holds at most `limit` items.
 pub(super) fn mailbox<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
     let queue = Mutex::new(Queue { waiting: VecDeque::new(), is_closed: false });
     let mailbox = Arc::new(Mailbox { queue, receiver: OnceLock::new(), limit });
@@ -60,12 +60,12 @@ pub(super) fn mailbox<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Sender<T> {
-    /// Puts something at the end; never waits for room.
-    pub(super) fn try_send(&self, item: T) -> Result<(), NotTaken> {
+    /// Appends an item without blocking.
+    pub(super) fn try_send(&self, item: T) -> Result<(), SendError> {
         {
             let mut queue = self.0.queue();
             if queue.is_closed || queue.waiting.len() >= self.0.limit {
-                return Err(NotTaken);
+                return Err(SendError);
             }
             queue.waiting.push_back(item);
         }
@@ -82,11 +82,12 @@ impl<T> Drop for Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// The first of what waits, or of what comes within `timeout`; sometimes gives up earlier. Always called by the same thread.
-    pub(super) fn receive(&self, timeout: Duration) -> Result<T, Nothing> {
+    /// Receives the next item, waiting up to `timeout`. May return early without an item. Must always be called from
+    /// the same thread.
+    pub(super) fn receive(&self, timeout: Duration) -> Result<T, RecvError> {
         self.0.receiver.get_or_init(thread::current);
         match self.next() {
-            Err(Nothing::Yet) if !timeout.is_zero() => {
+            Err(RecvError::Empty) if !timeout.is_zero() => {
                 thread::park_timeout(timeout);
                 self.next()
             }
@@ -94,13 +95,13 @@ impl<T> Receiver<T> {
         }
     }
 
-    fn next(&self) -> Result<T, Nothing> {
+    fn next(&self) -> Result<T, RecvError> {
         let mut queue = self.0.queue();
-        let nothing = if queue.is_closed { Nothing::Closed } else { Nothing::Yet };
+        let nothing = if queue.is_closed { RecvError::Closed } else { RecvError::Empty };
         queue.waiting.pop_front().ok_or(nothing)
     }
 
-    /// The first of what waits.
+    /// Receives the next item without blocking.
     pub(super) fn try_receive(&self) -> Option<T> {
         self.0.queue().waiting.pop_front()
     }
@@ -124,26 +125,26 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn what_is_sent_comes_in_order_and_no_more_than_fits() {
+    fn delivers_in_order_up_to_capacity() {
         let (sender, receiver) = mailbox(3);
-        assert_eq!([1, 2, 3, 4].map(|item| sender.try_send(item)), [Ok(()), Ok(()), Ok(()), Err(NotTaken)]);
+        assert_eq!([1, 2, 3, 4].map(|item| sender.try_send(item)), [Ok(()), Ok(()), Ok(()), Err(SendError)]);
         assert_eq!((receiver.receive(LONG), receiver.try_receive()), (Ok(1), Some(2)));
         assert_eq!(sender.try_send(5), Ok(()));
         assert_eq!([receiver.try_receive(), receiver.try_receive(), receiver.try_receive()], [Some(3), Some(5), None]);
-        assert_eq!(receiver.receive(Duration::from_millis(1)), Err(Nothing::Yet));
+        assert_eq!(receiver.receive(Duration::from_millis(1)), Err(RecvError::Empty));
     }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "a thread of the tests")]
-    fn a_waiting_receiver_is_woken_for_each_and_for_the_end() {
+    fn receiver_wakes_on_send_and_close() {
         let (sender, receiver) = mailbox(1_000);
         let received = thread::spawn(move || {
             let mut sum = 0_u64;
             loop {
                 match receiver.receive(LONG) {
                     Ok(item) => sum += item,
-                    Err(Nothing::Yet) => {}
-                    Err(Nothing::Closed) => return sum,
+                    Err(RecvError::Empty) => {}
+                    Err(RecvError::Closed) => return sum,
                 }
             }
         });
@@ -157,11 +158,11 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_an_answer_hears_when_nobody_receives_any_more() {
+    fn dropping_receiver_drops_queued_items() {
         let (sender, receiver) = mailbox(2);
         let item = Arc::new(());
         assert_eq!(sender.try_send(item.clone()), Ok(()));
         drop(receiver);
-        assert_eq!((sender.try_send(item.clone()), Arc::strong_count(&item)), (Err(NotTaken), 1));
+        assert_eq!((sender.try_send(item.clone()), Arc::strong_count(&item)), (Err(SendError), 1));
     }
 }

@@ -1,50 +1,57 @@
-//! The orchestrator's role: starts events, sends them to the coordinators of sectors, and sums up what came of them.
+//! The orchestrator role: starts events, sends them to the sector coordinators, and aggregates the results.
 
-mod ask;
 mod plan;
-mod watching;
+mod request;
+mod subscriptions;
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::{
-    ArrivalParams, ClassSet, DownMessage, Event, EventId, MAX_AHEAD_US, MAX_RUNS, ParentAction, ParentMachine, Prepare,
-    Reach, SignedEvent, Strategy, UpMessage,
+use mesh30k_arrival_core::event::{
+    AggregatedAck, ArrivalParams, ClassSet, DownMessage, Event, EventId, MAX_AHEAD_US, MAX_RUNS, ParentAction,
+    ParentMachine, Prepare, Reach, SignedEvent, Strategy, UpMessage, is_decided,
 };
-use mesh30k_core::health::{Demand, Restricted};
-use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
+use mesh30k_membership_core::health::{Demand, Restricted};
+use mesh30k_types::time::TimeUs;
 
-pub(super) use self::ask::Ask;
-pub use self::ask::{Admission, PlanAsk};
-use self::watching::Watching;
-use super::answers::AnswerBook;
-use super::book::{Book, EVENTS_MAX};
+pub(super) use self::request::OrchestratorRequest;
+pub use self::request::{Admission, PlanParams};
+use self::subscriptions::Subscriptions;
+use super::answers::AnswerStore;
 use super::context::Context;
+use super::fifo_cache::{EVENTS_MAX, FifoCache};
+use super::question::Question;
 use super::refusal::{EventError, Refusal};
 use super::report::{REPORTS_MAX, ReportEntry};
+use super::span::event_span;
 use super::topology::{Level, total};
 use super::view::Now;
 use super::warm_up::WarmUp;
 use super::wire::{AnswerCount, Message};
 
-/// A plan or an event waits at most this long for reports of sectors that were not watched.
+/// Timeout for the first reports from newly subscribed sectors.
 const WAIT_US: i64 = 2_000_000;
-/// Plans and events that wait, at most.
+/// Shorter timeout, used once at least one sector has reported. One report is enough for a plan, and the other sectors'
+/// coordinators may be dead.
+const PARTIAL_WAIT_US: i64 = 400_000;
+/// Maximum number of waiting plan and start requests.
 const WAITING_MAX: usize = 64;
-/// T of what is sent at once is when it was planned, and no older than this: a session is judged by T, and must not outlive its end.
+/// Maximum age of the target time for `Strategy::AtOnce`, which uses the planning time as its target time. Session
+/// expiry is checked against the target time. Without this limit, an expired session could therefore sign backdated
+/// events.
 const AT_ONCE_AGE_MAX_US: i64 = 5_000_000;
 
 pub(super) struct Orchestrator {
-    /// The parent of all sectors.
+    /// Root of the event tree; its children are the sectors.
     mesh: ParentMachine,
-    /// One parent per watched sector that only plans: for events that mean a sector or less.
+    /// Maps each subscribed sector to a state machine for planning single-sector events.
     planners: BTreeMap<SectorId, ParentMachine>,
-    watching: Watching,
-    /// What waits for reports, and until when at most (machine's clock).
-    waiting: Vec<(i64, Ask)>,
-    /// To which node an event went, by sector.
-    routes: Book<(EventId, SectorId), NodeId>,
-    answers: AnswerBook,
+    subscriptions: Subscriptions,
+    /// Requests waiting for lead-time reports, each with its enqueue time (wall clock).
+    waiting: Vec<(i64, OrchestratorRequest)>,
+    /// Maps each (event, sector) to the coordinator that was sent the event.
+    routes: FifoCache<(EventId, SectorId), NodeId>,
+    answers: AnswerStore,
 }
 
 impl Orchestrator {
@@ -52,10 +59,10 @@ impl Orchestrator {
         Self {
             mesh: ParentMachine::new(Scope::Global, params),
             planners: BTreeMap::new(),
-            watching: Watching::default(),
+            subscriptions: Subscriptions::default(),
             waiting: Vec::new(),
-            routes: Book::new(EVENTS_MAX),
-            answers: AnswerBook::default(),
+            routes: FifoCache::new(EVENTS_MAX),
+            answers: AnswerStore::default(),
         }
     }
 
@@ -65,14 +72,14 @@ impl Orchestrator {
         self.planners.values_mut().for_each(|planner| planner.set_params(params));
     }
 
-    /// The roster changed.
+    /// Handles a roster change.
     pub(super) fn on_moved(&mut self) {
-        self.watching.on_moved();
+        self.subscriptions.on_moved();
     }
 
-    /// Keeps the reports coming of the sectors this node watches.
+    /// Renews the report subscriptions and drops the state of unsubscribed sectors.
     pub(super) fn watch(&mut self, context: &mut Context, now: &Now) {
-        let sectors = self.watching.refresh(context, now);
+        let sectors = self.subscriptions.refresh(context, now);
         self.planners.retain(|sector, _| sectors.contains(sector));
         self.mesh.retain_children(|child| matches!(child, Scope::Sector(sector) if sectors.contains(&sector)));
         for sector in sectors {
@@ -81,39 +88,39 @@ impl Orchestrator {
         }
     }
 
-    /// Somebody is about to plan or start something: for a while every sector is watched.
+    /// Temporarily subscribes to all sectors, ahead of a plan or start request.
     pub(super) fn watch_all(&mut self, context: &mut Context) {
         let now = context.clock.now();
-        self.watching.watch_all(&now);
+        self.subscriptions.watch_all(&now);
         self.watch(context, &now);
     }
 
-    /// Somebody wants to plan or start something: at once if all it concerns reported, else when they have, or after a while
-    /// with what came.
-    pub(super) fn ask(&mut self, context: &mut Context, ask: Ask) {
+    /// Queues a plan or start request. The request runs once all affected sectors have reported. After a timeout, it
+    /// runs with the reports that are available.
+    pub(super) fn ask(&mut self, context: &mut Context, ask: OrchestratorRequest) {
         if self.waiting.len() >= WAITING_MAX {
             return ask.refuse(EventError::Busy);
         }
-        self.waiting.push((context.clock.now().wall_us.saturating_add(WAIT_US), ask));
+        self.waiting.push((context.clock.now().wall_us, ask));
         self.answer_waiting(context);
     }
 
-    /// Answers what need not wait any longer.
+    /// Runs each queued request once its reports have arrived or its deadline has passed.
     pub(super) fn answer_waiting(&mut self, context: &mut Context) {
         if self.waiting.is_empty() {
             return;
         }
         let now = context.clock.now();
-        for (until_us, ask) in std::mem::take(&mut self.waiting) {
-            if until_us <= now.wall_us {
-                self.watching.give_up(now.wall_us);
+        for (since_us, ask) in std::mem::take(&mut self.waiting) {
+            if self.wait_ends_us(context, since_us, &ask) <= now.wall_us {
+                self.subscriptions.give_up(now.wall_us);
             } else if !self.has_reports_for(context, &ask, &now) {
-                self.waiting.push((until_us, ask));
+                self.waiting.push((since_us, ask));
                 continue;
             }
             match ask {
-                Ask::Plan(ask, answer) => drop(answer.send(self.plan(context, &ask))),
-                Ask::Start(event, admission, answer) => {
+                OrchestratorRequest::Plan(ask, answer) => drop(answer.send(self.plan(context, &ask))),
+                OrchestratorRequest::Start(event, admission, answer) => {
                     let started = self.start(context, *event, admission);
                     if let Err(refusal) = &started {
                         context.shared.count(refusal.name());
@@ -124,24 +131,22 @@ impl Orchestrator {
         }
     }
 
-    /// When the first of what waits is answered whatever came, by the machine's clock.
-    pub(super) fn next_answer_us(&self) -> Option<i64> {
-        self.waiting.iter().map(|(until_us, _)| *until_us).min()
+    /// Returns the earliest deadline of the waiting requests (wall clock).
+    pub(super) fn next_answer_us(&self, context: &Context) -> Option<i64> {
+        self.waiting.iter().map(|(since_us, ask)| self.wait_ends_us(context, *since_us, ask)).min()
     }
 
-    fn has_reports_for(&self, context: &Context, ask: &Ask, now: &Now) -> bool {
-        let topology = &context.topology;
-        let only = match ask {
-            Ask::Plan(plan, _) => topology.sector_of_selection(&plan.selection, &plan.selection.agents),
-            Ask::Start(_, Admission::Anyway, _) => return true,
-            Ask::Start(event, _, _) if !needs_lead(&event.event) => return true,
-            Ask::Start(event, Admission::InTime, _) => topology.sector_of(&event.event),
-        };
-        let mut meant = topology.roster().sectors.keys().filter(|sector| only.is_none_or(|one| one == **sector));
-        meant.all(|sector| !self.watching.awaits(*sector, now.wall_us))
+    /// Returns a request's deadline. After the deadline, the request runs without the missing reports.
+    fn wait_ends_us(&self, context: &Context, since_us: i64, ask: &OrchestratorRequest) -> i64 {
+        let can_plan = needed_sectors(context, ask).iter().any(|sector| self.subscriptions.is_fresh(*sector, since_us));
+        since_us.saturating_add(if can_plan { PARTIAL_WAIT_US } else { WAIT_US })
     }
 
-    /// Starts an event: checks it, fixes its denominators, sends it down.
+    fn has_reports_for(&self, context: &Context, ask: &OrchestratorRequest, now: &Now) -> bool {
+        needed_sectors(context, ask).iter().all(|sector| !self.subscriptions.awaits(*sector, now.wall_us))
+    }
+
+    /// Validates an event, counts its enrolled agents, and sends it to the coordinators.
     fn start(
         &mut self,
         context: &mut Context,
@@ -150,12 +155,14 @@ impl Orchestrator {
     ) -> Result<EventId, EventError> {
         let now = context.clock.now();
         let id = event.event.id;
+        let _span = event_span(id).entered();
         event.verify(&context.chain, &context.rules.operators)?;
+        Question::parse(&event.event)?;
         check_times(&event, &now)?;
         if context.shared.has_report(id) {
             return Err(EventError::Duplicate(id));
         }
-        self.check_room(context, &now)?;
+        self.check_capacity(context, &now)?;
         context.topology.check_named(&event.event.agents)?;
         let enrolments = context.topology.enrol(&event.event, Level::Sectors);
         let enrolled = total(&enrolments);
@@ -168,14 +175,16 @@ impl Orchestrator {
             return Err(EventError::Frozen { agents });
         }
         check_health(context, &event, agents)?;
-        if admission == Admission::InTime && needs_lead(&event.event) {
+        if admission == Admission::InTime && needs_lead_time(&event.event) {
             self.check_lead_time(context, &event.event, &now)?;
         }
         let (target, expires) = (event.event.target, event.event.expires());
         let (answers, at_once) = (Vec::new(), event.event.strategy == Strategy::AtOnce);
         let thrown = event.event.strategy == Strategy::Throw;
+        let (aggregate, is_provisional, cancelled) = (None, false, false);
         let entry =
-            ReportEntry { target, at_once, thrown, expires, enrolled, aggregate: None, answers, cancelled: false };
+            ReportEntry { target, at_once, thrown, expires, enrolled, aggregate, is_provisional, answers, cancelled };
+        tracing::debug!(agents, at = %target, "event started");
         context.shared.open_report(id, entry, now.mesh);
         context.shared.metrics.cascades.inc();
         let prepare = Prepare { deadline: event.event.deadline, event, sent_at: now.mesh };
@@ -184,20 +193,21 @@ impl Orchestrator {
         Ok(id)
     }
 
-    /// Events whose time is not over are remembered, so that none can be started twice; more than that are refused.
-    fn check_room(&self, context: &Context, now: &Now) -> Result<(), EventError> {
+    /// Checks the limits on concurrent events. To detect duplicates, the node remembers every event until it expires.
+    /// New events are refused while that store is full.
+    fn check_capacity(&self, context: &Context, now: &Now) -> Result<(), EventError> {
         let under_way = self.mesh.active();
         if under_way >= MAX_RUNS {
             return Err(EventError::TooMany { under_way, limit: MAX_RUNS });
         }
-        if context.shared.has_room(now.mesh) {
+        if context.shared.has_capacity(now.mesh) {
             Ok(())
         } else {
             Err(EventError::TooMany { under_way: REPORTS_MAX, limit: REPORTS_MAX })
         }
     }
 
-    /// Calls an event off that was started here; false when there is none.
+    /// Cancels an event started on this node. Returns `false` if the event is unknown or can no longer be cancelled.
     pub(super) fn cancel(&mut self, context: &mut Context, event: EventId) -> bool {
         let now = context.clock.now().mesh;
         let mut stopped = false;
@@ -213,7 +223,8 @@ impl Orchestrator {
         stopped
     }
 
-    /// The word of a sector's coordinator: the known one, or the one that an event went to.
+    /// Handles a message from a sector's coordinator. A former coordinator may still report on the events that it was
+    /// sent.
     pub(super) fn on_up(
         &mut self,
         context: &mut Context,
@@ -227,27 +238,45 @@ impl Orchestrator {
             UpMessage::LeadTimes(report) => {
                 context.check_coordinator(from, sector)?;
                 if let Some(planner) = self.planners.get_mut(&sector)
-                    && self.watching.on_report(sector, report.agents(ClassSet::ALL), now.wall_us)
+                    && self.subscriptions.on_report(sector, report.agents(ClassSet::ALL), now.wall_us)
                 {
                     planner.on_lead_times(now.mesh, (*report).clone());
                     self.mesh.on_lead_times(now.mesh, *report);
                 }
             }
             UpMessage::Aggregate(aggregate) => {
-                if self.routes.get(&(aggregate.event, sector)) != Some(&from) {
-                    context.check_coordinator(from, sector)?;
-                }
-                if !self.answers.note(Scope::Global, &aggregate, answers) {
-                    context.shared.count("answers");
-                }
+                self.admit_counts(context, from, sector, &aggregate, answers)?;
                 let actions = self.mesh.on_aggregate(now.mesh, *aggregate);
+                self.act(context, actions);
+            }
+            UpMessage::Progress(progress) => {
+                self.admit_counts(context, from, sector, &progress, answers)?;
+                let actions = self.mesh.on_progress(now.mesh, *progress);
                 self.act(context, actions);
             }
         }
         Ok(())
     }
 
-    /// Does what is due.
+    /// Checks the sender of a summary or progress report, and stores the answers that came with it.
+    fn admit_counts(
+        &mut self,
+        context: &Context,
+        from: NodeId,
+        sector: SectorId,
+        counts: &AggregatedAck,
+        answers: &[AnswerCount],
+    ) -> Result<(), Refusal> {
+        if self.routes.get(&(counts.event, sector)) != Some(&from) {
+            context.check_coordinator(from, sector)?;
+        }
+        if !self.answers.note(Scope::Global, counts, answers) {
+            context.shared.count("answers");
+        }
+        Ok(())
+    }
+
+    /// Runs the due timers.
     pub(super) fn poll(&mut self, context: &mut Context) {
         let now = context.clock.now().mesh;
         if self.mesh.next_wakeup().is_some_and(|at| at <= now) {
@@ -263,7 +292,7 @@ impl Orchestrator {
     fn act(&mut self, context: &mut Context, actions: Vec<ParentAction>) {
         for action in actions {
             match action {
-                ParentAction::ToChild { child, message } if context.is_barred(child, &message) => {
+                ParentAction::ToChild { child, message } if context.is_blocked_by_breaker(child, &message) => {
                     context.shared.count("breaker")
                 }
                 ParentAction::ToChild { child: Scope::Sector(sector), message } => {
@@ -273,17 +302,26 @@ impl Orchestrator {
                     context.shared.count("no_child");
                 }
                 ParentAction::ToParent(UpMessage::Aggregate(aggregate)) => {
-                    let answers = self.answers.sum(aggregate.event, Scope::Global).ranked();
                     if !aggregate.correction {
                         context.shared.metrics.count_conflicts(aggregate.tally.trinary().conflict);
                     }
-                    context.shared.update_report(aggregate.event, |entry| {
-                        entry.answers = answers;
-                        entry.aggregate = Some(*aggregate);
-                    });
+                    self.publish(context, *aggregate, false);
+                }
+                ParentAction::ToParent(UpMessage::Progress(progress)) => {
+                    if is_decided(&progress.tally.trinary()) {
+                        self.publish(context, *progress, true);
+                    }
                 }
             }
         }
+    }
+
+    /// Updates the event's report and wakes any waiting API requests.
+    fn publish(&self, context: &Context, counts: AggregatedAck, is_provisional: bool) {
+        let answers = self.answers.sum(counts.event, Scope::Global).ranked();
+        context.shared.update_report(counts.event, |entry| {
+            (entry.answers, entry.aggregate, entry.is_provisional) = (answers, Some(counts), is_provisional);
+        });
     }
 
     fn dispatch(&mut self, context: &mut Context, sector: SectorId, message: DownMessage) {
@@ -291,7 +329,8 @@ impl Orchestrator {
             DownMessage::Prepare(prepare) => prepare.event.event.id,
             DownMessage::Cancel(event) => *event,
         };
-        // A call-off goes where the event went.
+        // A cancellation must go to the coordinator that received the event, even if the sector now has a different
+        // one.
         let went = self.routes.get(&(event, sector)).copied();
         let Some(coordinator) = went.or_else(|| context.view.coordinator(sector)) else {
             context.shared.count("no_coordinator");
@@ -301,39 +340,55 @@ impl Orchestrator {
         context.transport.send(coordinator, Message::Down { child: Scope::Sector(sector), message });
     }
 
-    /// How far the measuring of links has come in the sectors watched.
+    /// Returns the progress of latency measurement in the subscribed sectors.
     pub(super) fn warm_up(&self, context: &Context, now: &Now) -> WarmUp {
         let report = self.mesh.lead_time_report(now.mesh);
         let known_sectors = u32::try_from(context.topology.roster().sectors.len()).unwrap_or(u32::MAX);
         WarmUp {
-            // Whom no lead has reported on counts as one who is up.
-            mesh: self.watching.machines().max(report.agents(ClassSet::MACHINES)).saturating_sub(report.down),
+            // An agent counts as live until a cluster lead reports it as down.
+            mesh: self.subscriptions.machines().max(report.agents(ClassSet::MACHINES)).saturating_sub(report.down),
             mesh_warm: report.warm,
-            sectors: self.watching.reporting(),
-            watched: self.watching.watched(),
+            sectors: self.subscriptions.reporting(),
+            watched: self.subscriptions.watched(),
             known_sectors,
             ..WarmUp::default()
         }
     }
 
-    /// What its machine refused or noticed, by kind.
+    /// Returns the fault counters of the orchestrator's state machine, by kind.
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         self.mesh.counters().rows().into_iter()
     }
 }
 
-/// Above the agents nobody needs time to prepare, and what is sent at once has no T to be ready at.
-fn needs_lead(event: &Event) -> bool {
+/// Returns the sectors that must report before a request can run.
+fn needed_sectors(context: &Context, ask: &OrchestratorRequest) -> Vec<SectorId> {
+    let topology = &context.topology;
+    let only = match ask {
+        OrchestratorRequest::Plan(plan, _) => topology.sector_of_selection(&plan.selection, &plan.selection.agents),
+        OrchestratorRequest::Start(event, Admission::InTime, _) if needs_lead_time(&event.event) => {
+            topology.sector_of(&event.event)
+        }
+        OrchestratorRequest::Start(..) => return Vec::new(),
+    };
+    topology.roster().sectors.keys().copied().filter(|sector| only.is_none_or(|one| one == *sector)).collect()
+}
+
+/// Returns whether an event needs lead time. It needs none if it stops above the agent level or uses
+/// `Strategy::AtOnce`.
+fn needs_lead_time(event: &Event) -> bool {
     event.reach == Reach::Agents && event.strategy != Strategy::AtOnce
 }
 
-/// The mode must allow an event, and the breakers must let it through to somebody.
+/// Checks that the operating mode allows the event and that the circuit breakers let it reach at least one agent.
 fn check_health(context: &Context, signed: &SignedEvent, agents: u64) -> Result<(), Restricted> {
     let (health, event) = (context.view.health(), &signed.event);
     let is_mesh_wide = context.topology.sector_of(event).is_none();
     health.admit(&Demand::of_event(signed, agents, is_mesh_wide, &context.rules.operators))?;
-    let mut routes =
-        context.topology.selected(event).map(|agent| health.route(Scope::Cluster(agent.cluster), event.id.lot()));
+    let mut routes = context
+        .topology
+        .selected(event)
+        .map(|agent| health.route(Scope::Cluster(agent.cluster), event.id.random_bits()));
     let first = routes.next().unwrap_or(Ok(()));
     first.or_else(|barred| routes.find(Result::is_ok).unwrap_or(Err(barred)))
 }
@@ -345,7 +400,7 @@ fn check_times(event: &SignedEvent, now: &Now) -> Result<(), EventError> {
         return Err(EventError::Expired { late_ms: late_us / 1_000 });
     }
     let ahead_us = event.target.since_us(now.mesh);
-    // Effects never happen after T (ADR 0007).
+    // An event with side effects must not have a past target time (ADR 0007).
     let age_max_us = if event.strategy == Strategy::AtOnce && !event.effects { AT_ONCE_AGE_MAX_US } else { 0 };
     if ahead_us.saturating_add(age_max_us) <= 0 {
         return Err(EventError::InPast { past_ms: ahead_us.saturating_neg() / 1_000 });

@@ -1,45 +1,46 @@
-//! The programs attached to this node, as events need them.
+//! The interface between events and the programs attached to this node.
 
-use mesh30k_core::council::{Absence, SeatId};
+use mesh30k_arrival_core::council::{Absence, ParticipantId};
 use mesh30k_ledger::types::AgentId;
 use tokio::sync::watch;
 
-/// Who is attached, and the way to them. Answers come from memory and never wait.
+/// Access to the attached programs. Methods must answer from memory and must not block.
 pub trait Programs: Send + Sync + 'static {
-    /// The program of an agent, if it is there.
+    /// Returns the agent's program, if one is connected.
     fn program(&self, agent: AgentId) -> Option<Program>;
 
-    /// Has a program prepare its answer, which is then handed to `ArrivalHandle::answer`.
+    /// Asks a program to prepare its answer. The implementation later passes the answer to `ArrivalHandle::answer`.
     ///
     /// # Errors
-    /// Why it does not.
+    /// Returns the reason why the program cannot take the work.
     fn offer(&self, work: EventWork) -> Result<(), Absence>;
 }
 
-/// A program that is there.
+/// A connected program.
 #[derive(Clone, Debug)]
 pub struct Program {
     pub name: String,
-    /// What its work seldom exceeds.
+    /// A high quantile of the program's processing time, in microseconds.
     pub work_us: i64,
 }
 
-/// What one program is to prepare.
+/// The work that one program must prepare for an event.
 #[derive(Debug)]
 pub struct EventWork {
-    pub seat: SeatId,
+    pub participant: ParticipantId,
     pub input: String,
-    /// T by the machine's clock.
+    /// Target time T on the wall clock.
     pub target_us: i64,
     pub cue: Cue,
 }
 
-/// Whether a program may act at T.
+/// A signal that indicates whether a program may act at the target time T.
 #[derive(Debug)]
 pub struct Cue(pub(super) watch::Receiver<Option<i64>>);
 
 impl Cue {
-    /// Shortly before T: T by the machine's clock. None as soon as the program is to stop and not to act.
+    /// Waits for permission to act, which comes shortly before the target time. Returns the target time on the wall
+    /// clock, or `None` as soon as the program must stop without acting.
     pub async fn wait(mut self) -> Option<i64> {
         self.0.wait_for(Option::is_some).await.ok().and_then(|target_us| *target_us)
     }

@@ -1,9 +1,9 @@
-//! Questions that an event puts to agents, and their answers.
+//! Built-in questions for hosted agents.
 
-use mesh30k_core::event::{Event, Verb};
+use mesh30k_arrival_core::event::{Event, QuestionKind, UnknownQuestion, Verb};
 use mesh30k_ledger::types::{AgentClass, Hash};
 
-/// Longest answer of an agent, bytes.
+/// Maximum length of an agent's answer, in bytes.
 pub(super) const ANSWER_BYTES_MAX: usize = 96;
 
 /// A question that hosted agents can answer.
@@ -12,46 +12,52 @@ pub(super) enum Question {
     ContextHash,
     Class,
     State,
-    /// What was it given? With the hash of that, which a broadcast's receivers say, too.
+    /// Asks for the hash of the input, and holds the expected value. Receivers of a broadcast also answer with this
+    /// hash.
     Digest(Hash),
-    /// One that agents contradict instead of answering it.
+    /// An unsupported question. Agents report a conflict instead of answering.
     Unknown,
 }
 
-/// What an agent knows of itself.
+/// The agent state needed to answer questions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SelfKnowledge {
+pub(super) struct AgentFacts {
     pub(super) context: Hash,
     pub(super) class: AgentClass,
     pub(super) frozen: bool,
-    /// It is the seat of an attached agent, and no program is there.
+    /// Whether this is an attached agent with no program connected.
     pub(super) vacant: bool,
 }
 
 impl Question {
-    /// The question an event asks, if it is one: the first line of the payload is the question, the rest what it is about.
+    /// Parses the event's question, if it has one. The first line of the payload names the question, and the rest is
+    /// its input.
     pub(super) fn of(event: &Event) -> Option<Self> {
-        match event.kind {
+        Self::parse(event).unwrap_or(Some(Self::Unknown))
+    }
+
+    /// Like [`Self::of`], but an unknown question is an error.
+    pub(super) fn parse(event: &Event) -> Result<Option<Self>, UnknownQuestion> {
+        Ok(match event.kind {
             Verb::Record => Some(Self::Digest(Hash::of(&event.payload))),
             Verb::Orient if event.payload.is_empty() => None,
-            Verb::Observe | Verb::Orient => Some(Self::read(&event.payload)),
+            Verb::Observe | Verb::Orient => Some(Self::read(&event.payload)?),
             Verb::Decide | Verb::Act | Verb::Sync => None,
-        }
+        })
     }
 
-    fn read(payload: &[u8]) -> Self {
+    fn read(payload: &[u8]) -> Result<Self, UnknownQuestion> {
         let mut parts = payload.splitn(2, |byte| *byte == b'\n');
         let (word, input) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        match word {
-            b"context_hash" => Self::ContextHash,
-            b"class" => Self::Class,
-            b"state" => Self::State,
-            b"digest" => Self::Digest(Hash::of(input)),
-            _ => Self::Unknown,
-        }
+        Ok(match String::from_utf8_lossy(word).parse()? {
+            QuestionKind::ContextHash => Self::ContextHash,
+            QuestionKind::Class => Self::Class,
+            QuestionKind::State => Self::State,
+            QuestionKind::Digest => Self::Digest(Hash::of(input)),
+        })
     }
 
-    pub(super) fn answer(self, known: &SelfKnowledge) -> Option<String> {
+    pub(super) fn answer(self, known: &AgentFacts) -> Option<String> {
         Some(match self {
             Self::ContextHash => known.context.to_string(),
             Self::Class => known.class.to_string(),
@@ -66,14 +72,15 @@ impl Question {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_arrival_core::event::{EventKind, Strategy};
+    use mesh30k_types::time::TimeUs;
+
     use super::*;
-    use mesh30k_core::event::{EventKind, Strategy};
-    use mesh30k_core::time::TimeUs;
 
     #[test]
-    fn only_questions_are_answered() {
-        let known = SelfKnowledge { context: Hash::ZERO, class: AgentClass::B, frozen: true, vacant: true };
-        assert_eq!(Question::State.answer(&SelfKnowledge { frozen: false, ..known }).unwrap(), "offline");
+    fn only_known_questions_are_answered() {
+        let known = AgentFacts { context: Hash::ZERO, class: AgentClass::B, frozen: true, vacant: true };
+        assert_eq!(Question::State.answer(&AgentFacts { frozen: false, ..known }).unwrap(), "offline");
         let ask = |payload: &[u8]| EventKind::Ask.event(Strategy::Hold, TimeUs(5), payload.to_vec(), &[0; 32]);
         let answer = |payload: &[u8]| Question::of(&ask(payload)).unwrap().answer(&known);
         assert_eq!(answer(b"class").unwrap(), "B");
@@ -83,7 +90,7 @@ mod tests {
         let act = EventKind::Cascade.event(Strategy::Hold, TimeUs(5), b"class".to_vec(), &[0; 32]);
         assert_eq!(Question::of(&act), None);
         let gather = |payload: &[u8]| EventKind::Gather.event(Strategy::Hold, TimeUs(5), payload.to_vec(), &[0; 32]);
-        assert_eq!(Question::of(&gather(b"")), None, "a gather without a question only gathers who is ready");
+        assert_eq!(Question::of(&gather(b"")), None, "an empty gather asks no question");
         assert_eq!(Question::of(&gather(b"class\nignored")), Some(Question::Class));
         assert_eq!(Question::of(&gather(b"digest\ntwo\nlines")), Some(Question::Digest(Hash::of(b"two\nlines"))));
         let told = EventKind::Broadcast.event(Strategy::Hold, TimeUs(5), b"noon".to_vec(), &[0; 32]);

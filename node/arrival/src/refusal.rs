@@ -1,71 +1,72 @@
-//! Why messages and events are refused.
+//! Errors for refused messages and events.
 
-use mesh30k_core::council::InvalidMotion;
-use mesh30k_core::event::{EventId, GatherError, InvalidEvent, PlanError};
-use mesh30k_core::health::Restricted;
-use mesh30k_core::lead::LeaseError;
-use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::{MessageId, WireError};
+use mesh30k_arrival_core::council::InvalidCouncil;
+use mesh30k_arrival_core::event::{EventId, GatherError, InvalidEvent, PlanError, UnknownQuestion};
 use mesh30k_ledger::codec::CodecError;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId, SpanMs};
+use mesh30k_membership_core::health::Restricted;
+use mesh30k_membership_core::lead::LeaseError;
+use mesh30k_types::time::TimeUs;
+use mesh30k_types::wire::{MessageId, WireError};
 
-/// Why a message from another node was dropped. Nothing is answered.
+/// Reason for dropping a message from another node. The sender gets no error reply.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    /// The envelope.
-    #[error("envelope refused: {0}")]
+    /// The envelope is invalid.
+    #[error("invalid envelope: {0}")]
     Wire(#[from] WireError),
-    /// The body.
+    /// The body could not be decoded.
     #[error("body is not canonical: {0}")]
     Body(#[from] CodecError),
-    /// The peer speaks only other versions.
-    #[error("the peer knows only protocol versions {versions:?}")]
+    /// The peer supports only other protocol versions.
+    #[error("peer supports only protocol versions {versions:?}")]
     OldPeer { versions: Vec<u16> },
-    /// Seen before.
-    #[error("message {id} was seen before")]
+    /// The message was already received.
+    #[error("duplicate message {id}")]
     Duplicate { id: MessageId },
-    /// The sender is not on the ledger.
-    #[error("node {node} is not on the ledger here")]
-    Stranger { node: NodeId },
-    /// An event that may not be acted on.
+    /// The sender is not registered on the ledger.
+    #[error("node {node} is not registered in the local ledger")]
+    UnregisteredNode { node: NodeId },
+    /// The event failed validation.
     #[error("event {event} refused: {source}")]
     Event { event: EventId, source: InvalidEvent },
-    /// An event whose time is over.
+    /// The event has expired.
     #[error("event {event} expired {late_us} us ago")]
     EventExpired { event: EventId, late_us: i64 },
-    /// For a part of the tree this node does not answer for.
-    #[error("this node does not answer for {scope}")]
+    /// This node is not the coordinator or cluster lead for the message's subtree.
+    #[error("this node is not responsible for {scope}")]
     NotHere { scope: Scope },
-    /// The sender is not who answers for that part of the tree.
+    /// The sender is not the sector's coordinator.
     #[error("node {node} is not the coordinator of sector {sector}")]
     NotCoordinator { node: NodeId, sector: SectorId },
     /// The sender does not hold the cluster's lease.
     #[error("node {node} may not act for cluster {cluster}: {source}")]
     NotLead { node: NodeId, cluster: ClusterId, source: LeaseError },
-    /// A summary of a lead without its right, or of a cluster's or coordinator's claim that makes no sense.
-    #[error("a message about {scope} came without the right to send it")]
+    /// The sender is not authorised to send this message for this scope, or the message type is not valid for the
+    /// scope.
+    #[error("sender is not authorised to send this message for {scope}")]
     NoRight { scope: Scope },
-    /// A summary signed by another key than the ledger has for the sender.
-    #[error("summary by node {node} is signed by {key}, which is not its key")]
+    /// The summary's signing key is not the sender's registered host key.
+    #[error("summary from node {node} is signed by {key}, which is not its host key")]
     WrongSigner { node: NodeId, key: PublicKey },
-    /// A host speaks for another one.
-    #[error("node {node} speaks as host {host}")]
+    /// A host's reply claims to come from another host.
+    #[error("node {node} claims to be host {host}")]
     NotHost { node: NodeId, host: NodeId },
-    /// A lead addresses an agent that is not in its cluster.
+    /// A cluster lead addressed an agent outside its cluster.
     #[error("agent {agent} is not in cluster {cluster}")]
     ForeignAgent { agent: AgentId, cluster: ClusterId },
-    /// More answers than agents that released.
-    #[error("{said} answers to event {event} by {released} agents")]
+    /// The reply has more answers than released results.
+    #[error("reply has {said} answers to event {event}, but only {released} agents released")]
     Answers { event: EventId, said: u64, released: u64 },
-    /// A bounded table has no room.
-    #[error("{what} is full at {limit}")]
+    /// A bounded table is full.
+    #[error("{what} is full (limit {limit})")]
     Full { what: &'static str, limit: usize },
 }
 
 impl Refusal {
-    /// A short constant name, for counters.
+    /// Returns the counter label for this refusal.
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Wire(WireError::WrongChain { .. }) => "wrong_chain",
@@ -74,7 +75,7 @@ impl Refusal {
             Self::Wire(WireError::UnknownVersion { .. }) | Self::OldPeer { .. } => "version",
             Self::Wire(_) | Self::Body(_) => "malformed",
             Self::Duplicate { .. } => "duplicate",
-            Self::Stranger { .. } => "stranger",
+            Self::UnregisteredNode { .. } => "stranger",
             Self::Event { .. } => "event",
             Self::EventExpired { .. } => "event_expired",
             Self::NotHere { .. } => "not_here",
@@ -90,70 +91,74 @@ impl Refusal {
     }
 }
 
-/// Why an event was not started, or not planned.
+/// Error returned when an event cannot be planned or started.
 #[derive(Debug, thiserror::Error)]
 pub enum EventError {
-    /// By itself, whoever is to act on it.
+    /// The event itself is invalid, so every node would refuse it.
     #[error(transparent)]
     Event(InvalidEvent),
-    /// Everything about it is over.
+    /// The event has expired.
     #[error("event expired {} ago", SpanMs(.late_ms.unsigned_abs()))]
     Expired { late_ms: i64 },
-    /// T has passed.
+    /// The target time has passed.
     #[error("event target is {} in the past", SpanMs(.past_ms.unsigned_abs()))]
     InPast { past_ms: i64 },
-    /// T is too far away to be held.
-    #[error("event target is {} ahead, at most {} are accepted", SpanMs(.ahead_ms.unsigned_abs()), SpanMs(.limit_ms.unsigned_abs()))]
+    /// The target time is too far in the future.
+    #[error("event target is {} ahead, the limit is {}", SpanMs(.ahead_ms.unsigned_abs()), SpanMs(.limit_ms.unsigned_abs()))]
     TooFarAhead { ahead_ms: i64, limit_ms: i64 },
-    /// T is nearer than the mesh needs.
+    /// The target time is too soon for the mesh's required lead time.
     #[error(
-        "insufficient lead: needs {needs_ms} ms, has {has_ms} ms; earliest T is {}, predicted hit rate at the asked T is {predicted_hit_ppm} ppm",
+        "insufficient lead time: needs {needs_ms} ms, has {has_ms} ms; the earliest target time is {}, and \
+         the predicted hit rate at the requested time is {predicted_hit_ppm} ppm",
         TimeUs(*earliest_us)
     )]
     InsufficientLead { needs_ms: i64, has_ms: i64, earliest_us: i64, predicted_hit_ppm: u32 },
-    /// It means nobody.
-    #[error("event selects no agent, at least 1 is needed; scope, classes, capabilities and names must leave one")]
+    /// The event selects no agents.
+    #[error("event selects no agent; widen its scope, classes, capabilities or agent list")]
     EmptySet,
-    /// A council out of its bounds.
+    /// The council request is invalid.
     #[error(transparent)]
-    Motion(#[from] InvalidMotion),
-    /// A council of nobody.
-    #[error("none of the agents meant has a program attached now; attach one with `mesh30k agent attach`")]
+    CouncilQuestion(#[from] InvalidCouncil),
+    /// No selected agent is available for the council.
+    #[error("none of the selected agents has a program attached; attach one with `mesh30k agent attach`")]
     NoProgram,
-    /// It names agents that are not on the ledger.
-    #[error("event names {unknown} agents that are not on the ledger, the first is agent {first}; 0 are allowed")]
+    /// The event names agents that are not on the ledger.
+    #[error("event names {unknown} agents that are not on the ledger; the first is agent {first}")]
     UnknownAgents { first: AgentId, unknown: u64 },
-    /// This node orchestrates as many events as it can keep.
-    #[error("{under_way} events are under way from this node, the limit is {limit}; wait for one to end")]
+    /// This node has reached its limit of concurrent events.
+    #[error("{under_way} events from this node are in progress, the limit is {limit}; wait for one to finish")]
     TooMany { under_way: usize, limit: usize },
-    /// A gather is asked for out of its bounds.
-    #[error("gather {0}")]
+    /// The gather parameters are out of range.
+    #[error("invalid gather request: {0}")]
     Gather(#[from] GatherError),
-    /// It was started before.
-    #[error("event {0} was started before")]
+    /// No agent could answer the event's question.
+    #[error(transparent)]
+    Question(#[from] UnknownQuestion),
+    /// The event was already started.
+    #[error("event {0} was already started")]
     Duplicate(EventId),
-    /// Everybody it means is frozen.
-    #[error("all {agents} agents the event selects are frozen")]
+    /// All selected agents are frozen.
+    #[error("all {agents} selected agents are frozen")]
     Frozen { agents: u64 },
-    /// The mode forbids it, or everybody it means is behind a breaker.
+    /// The operating mode forbids the event, or circuit breakers isolate all selected agents.
     #[error(transparent)]
     Restricted(#[from] Restricted),
-    /// The tree below does not stand yet.
+    /// The event tree has not formed yet.
     #[error("the mesh is not ready: {reason}")]
     NotReady { reason: String },
-    /// A word that stands for nothing.
-    #[error("{field} is {found:?}; it may be {expected}")]
-    Word { field: &'static str, found: String, expected: &'static str },
-    /// The arrival thread has more to do than it can, or is gone.
-    #[error("the node is too busy to take the event; try again")]
+    /// A field has an unrecognised value.
+    #[error("unknown {field} {found:?}; expected {expected}")]
+    UnknownValue { field: &'static str, found: String, expected: &'static str },
+    /// The arrival thread is overloaded or has stopped.
+    #[error("the node is too busy to accept the event; try again")]
     Busy,
-    /// The ledger can't be read.
-    #[error("the ledger can't be read")]
+    /// The ledger could not be read.
+    #[error("failed to read the ledger")]
     State(#[from] StateError),
 }
 
 impl EventError {
-    /// A short constant name, for counters.
+    /// Returns the counter label for this error.
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Event(error) => spec_name(error),
@@ -162,14 +167,14 @@ impl EventError {
             Self::TooFarAhead { .. } => "start_too_far_ahead",
             Self::InsufficientLead { .. } => "start_insufficient_lead",
             Self::EmptySet | Self::NoProgram => "start_empty_set",
-            Self::Motion(_) => "start_limit",
+            Self::CouncilQuestion(_) => "start_limit",
             Self::UnknownAgents { .. } => "start_unknown_agents",
             Self::TooMany { .. } => "start_too_many",
             Self::Duplicate(_) => "start_duplicate",
             Self::Frozen { .. } => "start_frozen",
             Self::Restricted(_) => "start_restricted",
             Self::NotReady { .. } => "start_not_ready",
-            Self::Word { .. } | Self::Gather(_) => "start_words",
+            Self::UnknownValue { .. } | Self::Gather(_) | Self::Question(_) => "start_words",
             Self::Busy => "start_busy",
             Self::State(_) => "start_state",
         }
@@ -194,7 +199,7 @@ const fn spec_name(error: &InvalidEvent) -> &'static str {
 impl From<InvalidEvent> for EventError {
     fn from(error: InvalidEvent) -> Self {
         match error {
-            // No class means no agent.
+            // An empty class set selects no agents.
             InvalidEvent::NoClasses => Self::EmptySet,
             error => Self::Event(error),
         }
@@ -210,14 +215,14 @@ impl From<PlanError> for EventError {
                 earliest_us: earliest.0,
                 predicted_hit_ppm: ppm(predicted_hit),
             },
-            PlanError::Nobody => {
-                Self::NotReady { reason: "no coordinator has reported what its sector needs yet".to_owned() }
+            PlanError::NoAgents => {
+                Self::NotReady { reason: "no coordinator has reported its sector's lead times yet".to_owned() }
             }
         }
     }
 }
 
-/// A share of one in parts per million.
+/// Converts a fraction from 0 to 1 into parts per million.
 pub(super) fn ppm(share: f64) -> u32 {
     (share.clamp(0.0, 1.0) * 1e6).round() as u32
 }

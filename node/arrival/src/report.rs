@@ -1,19 +1,17 @@
-//! What became of the events this node orchestrates.
+//! Reports of the events that this node orchestrates.
 
-use std::collections::{BTreeMap, VecDeque};
-
-use mesh30k_core::event::{
+use hashlink::LinkedHashMap;
+use mesh30k_api::events::{EventClassRow, EventReport, GatherAnswer, PredictionCounts, ReleaseErrorRow};
+use mesh30k_arrival_core::event::{
     AggregatedAck, Agreement, CLASSES, EventId, GatherError, GatherOutcome, GatherRequest, Tally,
 };
-use mesh30k_core::quorum::{QuorumDecision, QuorumRates, decide};
-use mesh30k_core::time::TimeUs;
+use mesh30k_arrival_core::quorum::{QuorumDecision, QuorumRates, decide};
+use mesh30k_types::time::TimeUs;
 
-use mesh30k_api::events::{EventClassRow, EventReport, GatherAnswer, ReleaseErrorRow};
-
-/// Reports of events kept; those whose time is not over are never forgotten.
+/// Maximum number of reports kept. Reports of unexpired events are never evicted.
 pub(super) const REPORTS_MAX: usize = 256;
 
-/// One event this node orchestrates.
+/// The state of one event that this node orchestrates.
 #[derive(Clone, Debug)]
 pub(super) struct ReportEntry {
     pub(super) target: TimeUs,
@@ -22,22 +20,23 @@ pub(super) struct ReportEntry {
     pub(super) expires: TimeUs,
     pub(super) enrolled: [u32; 6],
     pub(super) aggregate: Option<AggregatedAck>,
+    /// Whether `aggregate` is a provisional progress report rather than the summary. Such a report is stored only once
+    /// it decides the quorum.
+    pub(super) is_provisional: bool,
     pub(super) answers: Vec<(String, u64)>,
     pub(super) cancelled: bool,
 }
 
-/// The events this node orchestrates, or did.
+/// Current and recent events orchestrated by this node.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    entries: BTreeMap<EventId, ReportEntry>,
-    order: VecDeque<EventId>,
+    entries: LinkedHashMap<EventId, ReportEntry>,
 }
 
 impl Reports {
-    /// Keeps one more.
+    /// Adds a report, evicting an expired one if the store is full.
     pub(super) fn open(&mut self, event: EventId, entry: ReportEntry, now: TimeUs) {
-        self.make_room(now);
-        self.order.push_back(event);
+        self.evict_expired(now);
         self.entries.insert(event, entry);
     }
 
@@ -49,25 +48,24 @@ impl Reports {
         self.entries.get_mut(&event)
     }
 
-    /// The newest, the last one started first.
+    /// Returns up to `limit` reports, most recently started first.
     pub(super) fn newest(&self, limit: usize) -> impl Iterator<Item = (EventId, &ReportEntry)> {
-        self.order.iter().rev().take(limit).filter_map(|event| Some((*event, self.entries.get(event)?)))
+        self.entries.iter().rev().take(limit).map(|(event, entry)| (*event, entry))
     }
 
-    fn is_over(&self, event: &EventId, now: TimeUs) -> bool {
-        self.entries.get(event).is_none_or(|entry| entry.expires <= now)
+    fn oldest_expired(&self, now: TimeUs) -> Option<EventId> {
+        self.entries.iter().find(|(_, entry)| entry.expires <= now).map(|(event, _)| *event)
     }
 
-    /// Whether one more can be kept: there is a place, or an event whose time is over gives up its own.
-    pub(super) fn has_room(&self, now: TimeUs) -> bool {
-        self.order.len() < REPORTS_MAX || self.order.iter().any(|event| self.is_over(event, now))
+    /// Returns whether there is room for another report. An expired report counts as free space.
+    pub(super) fn has_capacity(&self, now: TimeUs) -> bool {
+        self.entries.len() < REPORTS_MAX || self.oldest_expired(now).is_some()
     }
 
-    /// Forgets the oldest event whose time is over, if there are too many.
-    fn make_room(&mut self, now: TimeUs) {
-        let oldest = self.order.iter().position(|event| self.is_over(event, now));
-        if self.order.len() >= REPORTS_MAX
-            && let Some(event) = oldest.and_then(|place| self.order.remove(place))
+    /// Evicts the oldest expired event if the store is full.
+    fn evict_expired(&mut self, now: TimeUs) {
+        if self.entries.len() >= REPORTS_MAX
+            && let Some(event) = self.oldest_expired(now)
         {
             self.entries.remove(&event);
         }
@@ -79,7 +77,7 @@ impl ReportEntry {
         self.aggregate.as_ref().map_or_else(|| Tally::all_transit(&self.enrolled), |aggregate| aggregate.tally.clone())
     }
 
-    /// Judges who was ready in time.
+    /// Evaluates whether enough agents released within the requested window.
     pub(super) fn gather(
         &self,
         event: EventId,
@@ -105,17 +103,18 @@ impl ReportEntry {
         })
     }
 
-    /// The report as of `now`: what was heard so far, over everybody enrolled at dispatch.
+    /// Builds the report as of `now`. Counts cover all agents enrolled at dispatch.
     pub(super) fn report(&self, event: EventId, now: TimeUs) -> EventReport {
         let tally = self.tally();
         let counts = tally.trinary();
         let state = match (&self.aggregate, self.cancelled) {
             (_, true) => "cancelled",
+            (Some(_), _) if self.is_provisional => "decided",
             (Some(_), _) => "complete",
             (None, _) if now < self.target => "planned",
             (None, _) => "running",
         };
-        // Until the ends of its corrections somebody in TRANSIT may still be heard.
+        // Agents in TRANSIT may still answer until the event expires.
         let remaining_us = self.expires.since_us(now).max(0);
         let quorum = match decide(&counts, &QuorumRates::default(), remaining_us) {
             Ok(QuorumDecision::Proceed { .. }) => "PROCEED",
@@ -154,6 +153,11 @@ impl ReportEntry {
             corrected: self.aggregate.as_ref().is_some_and(|aggregate| aggregate.correction),
             hedged: u64::from(tally.hedged),
             duplicates: u64::from(tally.duplicates),
+            predictions: PredictionCounts {
+                measured: u64::from(tally.timed),
+                arrival_within_50ms: u64::from(tally.predicted),
+                work_within_50ms: u64::from(tally.work_predicted),
+            },
             errors: tally.errors.ranges().map(error_row).collect(),
             answers: self.answers.clone(),
             classes: CLASSES.into_iter().map(class_row).filter(|row| row.enrolled > 0).collect(),
@@ -167,10 +171,12 @@ fn error_row((from_us, to_us, count): (Option<i64>, Option<i64>, u32)) -> Releas
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_api::events::Until;
+
     use super::*;
 
     #[test]
-    fn an_event_that_may_come_again_is_never_forgotten_for_another() {
+    fn unexpired_event_is_never_evicted() {
         let entry = |expires| ReportEntry {
             at_once: false,
             thrown: false,
@@ -178,26 +184,59 @@ mod tests {
             expires: TimeUs(expires),
             enrolled: [1; 6],
             aggregate: None,
+            is_provisional: false,
             answers: Vec::new(),
             cancelled: true,
         };
         let id = |n: usize| EventId::new(TimeUs(n as i64 * 1_000), &[0; 32]);
         let mut reports = Reports::default();
         for n in 0..REPORTS_MAX {
-            assert!(reports.has_room(TimeUs(0)));
-            reports.order.push_back(id(n));
+            assert!(reports.has_capacity(TimeUs(0)));
             reports.entries.insert(id(n), entry(if n == 7 { 500 } else { 9_000 }));
         }
-        assert!(!reports.has_room(TimeUs(499)));
-        reports.make_room(TimeUs(499));
-        assert_eq!(reports.entries.len(), REPORTS_MAX, "nothing is over: nothing is forgotten");
-        assert!(reports.has_room(TimeUs(500)));
-        reports.make_room(TimeUs(500));
+        assert!(!reports.has_capacity(TimeUs(499)));
+        reports.evict_expired(TimeUs(499));
+        assert_eq!(reports.entries.len(), REPORTS_MAX, "unexpired events are not evicted");
+        assert!(reports.has_capacity(TimeUs(500)));
+        reports.evict_expired(TimeUs(500));
         assert!(!reports.entries.contains_key(&id(7)) && reports.entries.contains_key(&id(0)));
     }
 
     #[test]
-    fn before_the_first_summary_everybody_enrolled_is_in_transit() {
+    fn provisional_counts_satisfy_only_callers_that_wait_for_the_quorum() {
+        let (event, target) = (EventId::new(TimeUs(1), &[0; 32]), TimeUs(1_000));
+        let from = mesh30k_ledger::types::Scope::Global;
+        let counts = AggregatedAck {
+            event,
+            from,
+            correction: false,
+            sent_at: target,
+            prepare_delay_us: 0,
+            tally: Tally::default(),
+        };
+        let reached = |aggregate, is_provisional| {
+            let (at_once, thrown, cancelled, answers) = (false, false, false, Vec::new());
+            let (expires, enrolled) = (target, [0; 6]);
+            let entry = ReportEntry {
+                target,
+                at_once,
+                thrown,
+                expires,
+                enrolled,
+                aggregate,
+                is_provisional,
+                answers,
+                cancelled,
+            };
+            [Until::Decided, Until::Complete].map(|until| until.is_reached(&entry.report(event, target)))
+        };
+        assert_eq!(reached(None, false), [false, false]);
+        assert_eq!(reached(Some(counts.clone()), true), [true, false]);
+        assert_eq!(reached(Some(counts), false), [true, true]);
+    }
+
+    #[test]
+    fn all_agents_in_transit_before_first_summary() {
         let entry = ReportEntry {
             at_once: false,
             thrown: false,
@@ -205,6 +244,7 @@ mod tests {
             expires: TimeUs(5_000),
             enrolled: [3, 0, 2, 0, 0, 0],
             aggregate: None,
+            is_provisional: false,
             answers: Vec::new(),
             cancelled: false,
         };
@@ -219,6 +259,6 @@ mod tests {
         assert_eq!(report.quorum, "WAIT");
         assert_eq!(report.classes.len(), 2);
         assert_eq!(entry.report(event, TimeUs(1_500)).state, "running");
-        assert_eq!(entry.report(event, TimeUs(5_000)).quorum, "RETRY", "nobody waits for what can't come");
+        assert_eq!(entry.report(event, TimeUs(5_000)).quorum, "RETRY", "an expired event is not awaited");
     }
 }

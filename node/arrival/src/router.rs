@@ -1,10 +1,10 @@
-//! Hands every message, question and instant to the role it is for.
+//! Routes messages, requests and timers to this node's orchestrator, coordinator, cluster lead, host and convener.
 
-use mesh30k_core::event::{DownMessage, HostMessage, UpMessage};
-use mesh30k_core::lead::Tenure;
-use mesh30k_core::wire::{Frame, WireError};
+use mesh30k_arrival_core::event::{DownMessage, HostMessage, UpMessage};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
+use mesh30k_membership_core::lead::Tenure;
+use mesh30k_types::wire::{Frame, WireError};
 
 use super::context::Context;
 use super::convener::Convener;
@@ -18,13 +18,13 @@ use super::view::Now;
 use super::warm_up::WarmUp;
 use super::wire::{AnswerCount, Bundled, ClusterLeadTimes, Message};
 
-/// How often the roster, leases and coordinators are looked at again.
+/// Interval for reloading the roster, leases and coordinators.
 pub(super) const REFRESH_US: i64 = 500_000;
-/// How often what others read is brought up to date, and how often while the mesh is forming.
+/// Interval for publishing shared state. The next constant is the shorter interval used during warm-up.
 const PUBLISH_US: i64 = 2_000_000;
 const PUBLISH_FORMING_US: i64 = 500_000;
 
-/// The roles a node may have in an event, and what they share. Everything happens on one thread.
+/// Owns all event roles of a node and their shared context. Runs on a single thread.
 pub(super) struct Router {
     context: Context,
     orchestrator: Orchestrator,
@@ -52,15 +52,16 @@ impl Router {
         router
     }
 
-    /// One thing from outside.
+    /// Handles one input from another thread.
     pub(super) fn on_input(&mut self, input: Input) {
         self.lead.follow_clock(&self.context);
         match input {
             Input::Frame { from, arrived_us, frame } => self.on_frame(from, arrived_us, &frame),
-            Input::Ask(ask) => {
+            Input::OrchestratorRequest(ask) => {
                 self.refresh();
                 self.orchestrator.watch_all(&mut self.context);
-                // More sectors may be watched from now on: whoever reads how far they are is not to read what was before.
+                // The set of subscribed sectors may have grown. Publish the warm-up state soon so that readers do not
+                // see stale progress.
                 self.next_publish_us = self.context.clock.now().wall_us;
                 self.deliver_local();
                 self.orchestrator.ask(&mut self.context, ask);
@@ -72,8 +73,8 @@ impl Router {
                 self.refresh();
                 self.convener.ask(&mut self.context, ask);
             }
-            Input::Answer { seat, answer } => self.host.on_answer(&mut self.context, seat, answer),
-            Input::Cue { seat, answer } => drop(answer.send(self.host.cue(seat))),
+            Input::Answer { participant, answer } => self.host.on_answer(&mut self.context, participant, answer),
+            Input::Cue { participant, answer } => drop(answer.send(self.host.cue(participant))),
             Input::Nudge => self.refresh(),
             Input::Stop => {}
         }
@@ -81,12 +82,13 @@ impl Router {
         self.host.poll(&mut self.context);
     }
 
-    /// Whether the instants around some T have come, in which nothing but releases should be done.
+    /// Returns whether a quiet period is due. During this short period around the target time, the thread only releases
+    /// agents' results.
     pub(super) fn is_quiet_due(&self) -> bool {
         self.host.is_quiet_due(self.context.clock.now().wall_us)
     }
 
-    /// Does everything that is due; around T only releases.
+    /// Runs all due timers. During a quiet period, other work waits until the results are released.
     pub(super) fn work(&mut self) {
         self.host.release_around_target(&mut self.context);
         self.lead.follow_clock(&self.context);
@@ -102,7 +104,8 @@ impl Router {
         self.host.poll(&mut self.context);
     }
 
-    /// Lets leads do what is due; between two of them the hosted agents come first, for their timers are the finest.
+    /// Polls the clusters that this node leads. Between clusters, it also runs the hosted agents' timers, which need
+    /// the most precision.
     fn poll_leads(&mut self) {
         for cluster in self.lead.clusters() {
             if self.lead.poll(&mut self.context, cluster) {
@@ -113,7 +116,7 @@ impl Router {
         self.lead.send_planned(&mut self.context);
     }
 
-    /// Lets coordinators and the orchestrator do what is due.
+    /// Polls the coordinator and orchestrator roles.
     fn poll_parents(&mut self) {
         for sector in self.coordinator.sectors() {
             if self.coordinator.poll(&mut self.context, sector) {
@@ -123,12 +126,12 @@ impl Router {
         self.orchestrator.poll(&mut self.context);
     }
 
-    /// Whether somebody asked for the end.
+    /// Returns whether a stop was requested.
     pub(super) fn is_stopped(&self) -> bool {
         self.context.shared.is_stopped()
     }
 
-    /// Microseconds until there is something to do.
+    /// Returns the time until the next timer, in microseconds.
     pub(super) fn idle_us(&mut self) -> i64 {
         if self.context.transport.has_local() {
             return 0;
@@ -136,13 +139,16 @@ impl Router {
         let now = self.context.clock.now();
         let mesh = [self.lead.next_wakeup(), self.coordinator.next_wakeup(), self.orchestrator.next_wakeup()];
         let mesh_us = mesh.into_iter().flatten().chain(self.convener.next_wakeup()).map(|at| now.wall_at(at));
-        let wall_us =
-            [Some(self.next_refresh_us), self.host.next_wakeup_us(&self.context), self.orchestrator.next_answer_us()];
+        let wall_us = [
+            Some(self.next_refresh_us),
+            self.host.next_wakeup_us(&self.context),
+            self.orchestrator.next_answer_us(&self.context),
+        ];
         let next_us = mesh_us.chain(wall_us.into_iter().flatten()).min().unwrap_or(now.wall_us);
         next_us.saturating_sub(now.wall_us).max(0)
     }
 
-    /// Looks at everything that changes outside: rules, freezes, roster, leases, coordinators.
+    /// Reloads external state: rules, freezes, roster, leases and coordinators.
     fn refresh(&mut self) {
         let context = &mut self.context;
         let now = context.clock.now();
@@ -171,7 +177,7 @@ impl Router {
         }
     }
 
-    /// What others read: warm-up, the hosted agents' figures, metrics.
+    /// Publishes the warm-up state, the hosted agents' measurements and the metrics.
     fn publish(&mut self, now: &Now) {
         let (led, led_warm) = self.lead.measured_agents();
         let warm = WarmUp { led, led_warm, ..self.orchestrator.warm_up(&self.context, now) };
@@ -188,10 +194,11 @@ impl Router {
         shared.set_faults(faults.chain(self.orchestrator.faults()).chain(self.host.faults()));
     }
 
-    /// A frame that came from `from` at `arrived_us` by the machine's clock.
+    /// Handles a frame received from `from` at `arrived_us` (wall clock).
     fn on_frame(&mut self, from: NodeId, arrived_us: i64, frame: &[u8]) {
         let arrived = self.context.clock.at(arrived_us);
         let outcome = self.context.open(from, &arrived, frame);
+        let _span = outcome.as_ref().ok().map(|opened| opened.message.span().entered());
         let outcome = outcome.and_then(|opened| self.accept(from, opened.message, opened.signer, &arrived));
         if let Err(refusal) = outcome {
             if matches!(refusal, Refusal::Wire(WireError::UnknownVersion { .. })) {
@@ -201,9 +208,10 @@ impl Router {
         }
     }
 
-    /// Messages of this node to itself, in order.
+    /// Delivers the messages that this node sent to itself, in order.
     fn deliver_local(&mut self) {
         while let Some(message) = self.context.transport.next_local() {
+            let _span = message.span().entered();
             let (me, now) = (self.context.me, self.context.clock.now());
             if let Err(refusal) = self.accept(me, message, None, &now) {
                 self.context.refuse(me, &refusal);
@@ -211,7 +219,7 @@ impl Router {
         }
     }
 
-    /// Hands a message to the role it is for, which judges whether its sender may send it. `now` is when it arrived.
+    /// Dispatches a message to its role, which authorises the sender. `now` is the receive time.
     fn accept(&mut self, from: NodeId, message: Message, signer: Option<PublicKey>, now: &Now) -> Result<(), Refusal> {
         match message {
             Message::Down { child, message } => self.accept_down(from, child, &message, now),
@@ -227,9 +235,9 @@ impl Router {
                 self.accept_bundle(from, items, now);
                 Ok(())
             }
-            Message::Watch { sector, is_news } => {
+            Message::Watch { sector, wants_report } => {
                 self.follow_election(sector);
-                self.coordinator.on_watch(&mut self.context, now, from, sector, is_news)
+                self.coordinator.on_watch(&mut self.context, now, from, sector, wants_report)
             }
             Message::LeadTimes { reports } => self.accept_lead_times(from, reports, now),
             Message::ToHost(message) => self.host.on_convener(&mut self.context, now, from, message),
@@ -279,7 +287,7 @@ impl Router {
         }
     }
 
-    /// Each report is judged by itself; the first refusal is told after the others were heard.
+    /// Processes every report independently, then returns the first refusal, if any.
     fn accept_lead_times(&mut self, from: NodeId, reports: Vec<ClusterLeadTimes>, now: &Now) -> Result<(), Refusal> {
         let judged = reports.into_iter().map(|ClusterLeadTimes { tenure, report }| {
             self.accept_up(from, Some(tenure), UpMessage::LeadTimes(report), &[], now)
@@ -287,7 +295,7 @@ impl Router {
         judged.fold(Ok(()), Result::and)
     }
 
-    /// Each item is judged, and refused, by itself.
+    /// Processes each item of a batch independently. A refused item does not affect the others.
     fn accept_bundle(&mut self, from: NodeId, items: Vec<Bundled>, now: &Now) {
         for item in items {
             let context = &mut self.context;
@@ -307,7 +315,8 @@ impl Router {
         }
     }
 
-    /// The others may know of this node's election before this thread looked: what they send at once must not be lost.
+    /// Refreshes the roles immediately if this node has just been elected coordinator. Peers may learn of the election
+    /// before the next periodic refresh, and their messages would otherwise be dropped.
     fn follow_election(&mut self, sector: SectorId) {
         let context = &self.context;
         if !self.coordinator.coordinates(sector) && context.view.coordinator(sector) == Some(context.me) {
@@ -315,7 +324,7 @@ impl Router {
         }
     }
 
-    /// As [`Self::follow_election`], for a lease of this node.
+    /// Refreshes immediately if this node has just acquired the cluster's lease. See [`Self::follow_election`].
     fn follow_lease(&mut self, cluster: ClusterId, now: &Now) {
         let context = &self.context;
         let is_mine = || context.view.lead(cluster, now.mesh).is_some_and(|(lead, _)| lead == context.me);

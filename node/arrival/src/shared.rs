@@ -1,31 +1,32 @@
-//! What the arrival thread and the rest of the node leave for each other to read.
+//! State shared between the arrival thread and the rest of the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
-use mesh30k_core::conflict::{Outbox, Suspicion};
-use mesh30k_core::event::{EventId, GatherError, GatherRequest};
-use mesh30k_core::registry::{Impedance, Outcomes, reliability_ppm};
-use mesh30k_core::time::TimeUs;
+use mesh30k_api::events::{EventReport, GatherAnswer};
+use mesh30k_arrival_core::event::{EventId, GatherError, GatherRequest};
 use mesh30k_ledger::types::{AgentId, Hash};
+use mesh30k_membership_core::conflict::{Outbox, Suspicion};
+use mesh30k_membership_core::freeze::FreezeView;
+use mesh30k_membership_core::impedance::Impedance;
+use mesh30k_membership_core::reliability::{Outcomes, reliability_ppm};
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_types::time::TimeUs;
 use tokio::sync::watch;
 
-use super::attendance::Attendances;
 use super::harness::Harness;
+use super::participation::ParticipationLog;
 use super::programs::Programs;
 use super::report::{ReportEntry, Reports};
 use super::upcoming::Upcoming;
 use super::view::{ArrivalClock, Rules};
 use super::warm_up::WarmUp;
-use mesh30k_api::events::{EventReport, GatherAnswer};
-use mesh30k_core::freeze::FreezeView;
 
-/// Delays of hosted agents, their drift in ppm, and whether each is frozen.
-pub(super) type HostedFigures = BTreeMap<AgentId, (Impedance, u32, bool)>;
+/// Maps each hosted agent to its impedance, its latency drift in ppm, and whether it is frozen.
+pub(super) type HostedMeasurements = BTreeMap<AgentId, (Impedance, u32, bool)>;
 
 pub(super) struct Shared {
     pub(super) clock: ArrivalClock,
@@ -33,7 +34,8 @@ pub(super) struct Shared {
     pub(super) metrics: Metrics,
     pub(super) changed: watch::Sender<u64>,
     pub(super) programs: OnceLock<Arc<dyn Programs>>,
-    /// What was last said from outside; the thread looks at it when nudged, and by itself.
+    /// The latest rules set through the handle. The arrival thread reads them periodically and after
+    /// `ArrivalHandle::nudge`.
     rules: ArcSwap<Rules>,
     freezes: ArcSwap<FreezeView>,
     pub(super) quarantined: ArcSwap<BTreeSet<AgentId>>,
@@ -41,9 +43,9 @@ pub(super) struct Shared {
     stopped: AtomicBool,
     reports: Mutex<Reports>,
     upcoming: Mutex<Upcoming>,
-    attendances: Mutex<Attendances>,
+    participation: Mutex<ParticipationLog>,
     warm: Mutex<WarmUp>,
-    measured: Mutex<(Hash, HostedFigures)>,
+    measured: Mutex<(Hash, HostedMeasurements)>,
     outcomes: Mutex<BTreeMap<AgentId, Outcomes>>,
     counts: Mutex<BTreeMap<&'static str, u64>>,
 }
@@ -67,7 +69,7 @@ impl Shared {
             stopped: AtomicBool::new(false),
             reports: Mutex::default(),
             upcoming: Mutex::default(),
-            attendances: Mutex::default(),
+            participation: Mutex::default(),
             warm: Mutex::default(),
             measured: Mutex::new((Hash::ZERO, BTreeMap::new())),
             outcomes: Mutex::default(),
@@ -79,7 +81,7 @@ impl Shared {
         self.rules.load_full()
     }
 
-    /// True when they are news.
+    /// Stores the rules. Returns `true` if they changed.
     pub(super) fn set_rules(&self, rules: Rules) -> bool {
         let is_new = **self.rules.load() != rules;
         if is_new {
@@ -114,7 +116,7 @@ impl Shared {
         self.stopped.load(Ordering::Acquire)
     }
 
-    /// Counts something dropped or refused, by a constant name.
+    /// Increments the counter `name` for a dropped or refused item.
     pub(super) fn count(&self, name: &'static str) {
         self.metrics.count_refusal(name);
         let mut counts = lock(&self.counts);
@@ -122,7 +124,7 @@ impl Shared {
         *slot = slot.saturating_add(1);
     }
 
-    /// Leaves how often the machines of this node refused or noticed something, summed up by kind.
+    /// Sums the state machines' fault counters by kind and publishes them as metrics.
     pub(super) fn set_faults(&self, faults: impl Iterator<Item = (&'static str, u64)>) {
         let mut sums: BTreeMap<&'static str, u64> = BTreeMap::new();
         for (kind, number) in faults {
@@ -144,7 +146,7 @@ impl Shared {
         *lock(&self.warm)
     }
 
-    pub(super) fn set_measured(&self, context: Hash, agents: HostedFigures) {
+    pub(super) fn set_measured(&self, context: Hash, agents: HostedMeasurements) {
         lock(&self.outcomes).retain(|agent, _| agents.contains_key(agent));
         *lock(&self.measured) = (context, agents);
     }
@@ -159,13 +161,13 @@ impl Shared {
             .map_or_else(|| reliability_ppm(0, 0), |past| past.reliability_ppm(monotonic_us()))
     }
 
-    pub(super) fn measured(&self) -> (Hash, HostedFigures) {
+    pub(super) fn measured(&self) -> (Hash, HostedMeasurements) {
         lock(&self.measured).clone()
     }
 
-    /// Whether one more report can be kept: there is a place, or an event whose time is over gives up its own.
-    pub(super) fn has_room(&self, now: TimeUs) -> bool {
-        lock(&self.reports).has_room(now)
+    /// Returns whether there is room for another report. An expired report counts as free space.
+    pub(super) fn has_capacity(&self, now: TimeUs) -> bool {
+        lock(&self.reports).has_capacity(now)
     }
 
     pub(super) fn open_report(&self, event: EventId, entry: ReportEntry, now: TimeUs) {
@@ -189,7 +191,7 @@ impl Shared {
         Some(entry.report(event, self.clock.now().mesh))
     }
 
-    /// The last events started here, the newest first.
+    /// Returns the reports of up to `limit` events started on this node, newest first.
     pub(super) fn newest_reports(&self, limit: usize) -> Vec<EventReport> {
         let newest: Vec<(EventId, ReportEntry)> =
             lock(&self.reports).newest(limit).map(|(event, entry)| (event, entry.clone())).collect();
@@ -197,26 +199,26 @@ impl Shared {
         newest.iter().map(|(event, entry)| entry.report(*event, now)).collect()
     }
 
-    /// An event that this node has a part in will happen at `target`.
+    /// Records the target time of an event that involves this node.
     pub(super) fn expect(&self, event: EventId, target: TimeUs, now: TimeUs) {
         lock(&self.upcoming).expect(event, target, now);
     }
 
-    /// It was called off.
+    /// Removes a cancelled event from the upcoming events and the participation records.
     pub(super) fn forget(&self, event: EventId) {
         lock(&self.upcoming).forget(event);
-        self.attendances().forget(event);
+        self.participation().forget(event);
     }
 
-    pub(super) fn attendances(&self) -> MutexGuard<'_, Attendances> {
-        lock(&self.attendances)
+    pub(super) fn participation(&self) -> MutexGuard<'_, ParticipationLog> {
+        lock(&self.participation)
     }
 
     pub(super) fn targets_after(&self, since: TimeUs) -> Vec<TimeUs> {
         lock(&self.upcoming).after(since)
     }
 
-    /// Judges what was heard of an event so far; none when it was not started here.
+    /// Evaluates a gather against the results so far. Returns `None` if the event was not started on this node.
     pub(super) fn gather(&self, event: EventId, request: &GatherRequest) -> Option<Result<GatherAnswer, GatherError>> {
         let entry = lock(&self.reports).get(event).cloned()?;
         Some(entry.gather(event, request, self.clock.now().mesh))

@@ -1,68 +1,68 @@
-//! The thread: waits for what comes or for the next instant, whichever is first.
+//! The arrival thread's event loop: waits for the next input or timer.
 
 use std::iter;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_core::council::SeatId;
-use mesh30k_core::event::EventId;
+use mesh30k_arrival_core::council::ParticipantId;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::Running;
 use tokio::sync::oneshot;
 
-use super::convener::CouncilAsk;
-use super::mailbox::{Nothing, Receiver};
-use super::orchestrator::Ask;
+use super::convener::ConvenerRequest;
+use super::mailbox::{Receiver, RecvError};
+use super::orchestrator::OrchestratorRequest;
 use super::programs::Cue;
 use super::router::{REFRESH_US, Router};
 
-/// What may wait for the thread; beyond, new frames are dropped and counted.
+/// Capacity of the input queue. When it is full, new frames are dropped and counted.
 pub(super) const INPUTS_MAX: usize = 8_192;
-/// Inputs taken before timers are looked at again.
+/// Maximum number of inputs handled before the timers are checked again.
 const BURST_MAX: usize = 64;
 
-/// What comes from outside.
+/// An input to the arrival thread.
 pub(super) enum Input {
-    /// A frame of another node.
+    /// A frame from another node.
     Frame {
         from: NodeId,
         arrived_us: i64,
         frame: Bytes,
     },
-    /// Something to be planned or started.
-    Ask(Ask),
-    /// An event to be called off.
+    /// A request to plan or start an event.
+    OrchestratorRequest(OrchestratorRequest),
+    /// A request to cancel an event.
     Cancel {
         event: EventId,
         answer: oneshot::Sender<bool>,
     },
-    Council(CouncilAsk),
-    /// What an attached program prepared; none when it failed.
+    Council(ConvenerRequest),
+    /// An attached program's prepared answer, or `None` if it failed.
     Answer {
-        seat: SeatId,
+        participant: ParticipantId,
         answer: Option<String>,
     },
-    /// It wants to act at T.
+    /// A request for the signal that permits an attached program to act.
     Cue {
-        seat: SeatId,
+        participant: ParticipantId,
         answer: oneshot::Sender<Option<Cue>>,
     },
-    /// Something outside changed: look.
+    /// External state has changed and should be reloaded.
     Nudge,
     Stop,
 }
 
-/// Runs until told to stop or until nobody is left who could tell it anything.
+/// Runs the event loop until a stop is requested or the input channel closes.
 pub(super) fn run(mut router: Router, inputs: &Receiver<Input>, running: &Running) {
     while !router.is_stopped() {
-        running.panic_if_planted();
+        running.panic_if_injected();
         router.work();
         let idle_us = router.idle_us().clamp(0, REFRESH_US);
         let idle = Duration::from_micros(u64::try_from(idle_us).unwrap_or(0));
         match inputs.receive(idle) {
-            Ok(Input::Stop) | Err(Nothing::Closed) => return,
+            Ok(Input::Stop) | Err(RecvError::Closed) => return,
             Ok(input) => router.on_input(input),
-            Err(Nothing::Yet) => continue,
+            Err(RecvError::Empty) => continue,
         }
         for input in iter::from_fn(|| inputs.try_receive()).take(BURST_MAX) {
             if matches!(input, Input::Stop) {

@@ -1,9 +1,9 @@
-//! The roster as the event tree needs it: agents by cluster, and who an event means. Pure.
+//! Roster queries for the event tree: agents by cluster, and the agents that an event selects. Sans-IO.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesh30k_core::event::{AgentLink, ClassSet, Enrolment, Event, class_index};
+use mesh30k_arrival_core::event::{AgentLink, ClassSet, Enrolment, Event, class_index};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
@@ -11,7 +11,7 @@ use mesh30k_runtime::roster::Roster;
 
 use super::refusal::EventError;
 
-/// At which level of the tree the denominators are taken.
+/// The tree level at which enrolled agents are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Level {
     /// Per sector, for an orchestrator.
@@ -20,26 +20,26 @@ pub(super) enum Level {
     ClustersOf(SectorId),
 }
 
-/// A part of the mesh, by what its agents are.
+/// A filter that selects agents by sector, class, capabilities or id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
-    /// One sector; none for the whole mesh.
+    /// A single sector, or `None` for the whole mesh.
     pub sector: Option<SectorId>,
     pub classes: ClassSet,
-    /// Capability bits that each must have.
+    /// Capability bits that every selected agent must have.
     pub capabilities: u64,
-    /// Only these, in rising order; empty for all.
+    /// Agent ids in ascending order. Empty means no restriction.
     pub agents: Vec<AgentId>,
 }
 
 impl Default for Selection {
-    /// Everybody but people, in the whole mesh.
+    /// Selects all non-human agents in the whole mesh.
     fn default() -> Self {
         Self { sector: None, classes: ClassSet::MACHINES, capabilities: 0, agents: Vec::new() }
     }
 }
 
-/// One reading of the roster, as one node needs it.
+/// A roster snapshot from the point of view of one node.
 #[derive(Clone, Default)]
 pub(super) struct Topology {
     roster: Arc<Roster>,
@@ -47,18 +47,18 @@ pub(super) struct Topology {
 }
 
 impl Topology {
-    /// For node `me`.
+    /// Creates the topology as seen by node `me`.
     pub(super) fn new(roster: Arc<Roster>, me: NodeId) -> Self {
-        let kept = roster.kept_by(me);
+        let kept = roster.sectors_replicated_by(me);
         Self { roster, kept }
     }
 
-    /// The sectors this node keeps: those of its agents and those it votes in.
+    /// Returns the sectors where this node hosts agents or votes.
     pub(super) const fn kept(&self) -> &BTreeSet<SectorId> {
         &self.kept
     }
 
-    /// Whether this is still the reading of `roster`.
+    /// Returns whether this topology was built from the same `roster` snapshot.
     pub(super) fn is_of(&self, roster: &Arc<Roster>) -> bool {
         Arc::ptr_eq(&self.roster, roster)
     }
@@ -67,7 +67,7 @@ impl Topology {
         &self.roster
     }
 
-    /// The agents of a cluster.
+    /// Returns the agents of a cluster.
     pub(super) fn agents_of(&self, cluster: ClusterId) -> Vec<AgentLink> {
         self.records_of(cluster).map(link_of).collect()
     }
@@ -76,7 +76,7 @@ impl Topology {
         self.records_of(cluster).next().is_some()
     }
 
-    /// Agents of a sector that are not people.
+    /// Returns the number of machine (non-human) agents in a sector.
     pub(super) fn machines_of(&self, sector: SectorId) -> u32 {
         let agents = self.roster.clusters_of(sector).flat_map(|cluster| self.records_of(cluster.id));
         let machines = agents.filter(|agent| ClassSet::MACHINES.contains(agent.class)).count();
@@ -100,19 +100,20 @@ impl Topology {
         self.roster.sectors.get(&sector).is_some_and(|record| record.voters.contains(&node))
     }
 
-    /// Whether the sector's coordinator could appoint this node: its nodes, its voters, hosts of the cluster.
+    /// Returns whether the node is eligible to lead the cluster: it belongs to the sector, votes in it, or hosts one of
+    /// the cluster's agents.
     pub(super) fn may_lead(&self, node: NodeId, cluster: ClusterId) -> bool {
         let record = self.roster.sectors.get(&cluster.sector);
         record.is_some_and(|record| record.nodes.contains(&node) || record.voters.contains(&node))
             || self.records_of(cluster).any(|agent| agent.node == node)
     }
 
-    /// The cluster of an agent, where the roster has it.
+    /// Returns an agent's cluster, if the agent is in the roster.
     pub(super) fn cluster_of(&self, agent: AgentId) -> Option<ClusterId> {
         self.roster.agents.get(&agent).map(|record| record.cluster)
     }
 
-    /// Everybody in a part of the mesh.
+    /// Returns the agents that match a selection.
     pub(super) fn matching<'a>(&'a self, wanted: &'a Selection) -> impl Iterator<Item = &'a AgentRecord> {
         let named = wanted.agents.iter().filter_map(|agent| self.roster.agents.get(agent));
         let all = self.roster.agents.values().filter(|_| wanted.agents.is_empty());
@@ -123,7 +124,7 @@ impl Topology {
         })
     }
 
-    /// Agents called by name must be on the ledger.
+    /// Checks that all named agents are on the ledger.
     pub(super) fn check_named(&self, agents: &[AgentId]) -> Result<(), EventError> {
         let mut unknown = agents.iter().filter(|agent| self.roster.agents.get(agent).is_none());
         match unknown.next() {
@@ -135,12 +136,13 @@ impl Topology {
         }
     }
 
-    /// The one sector that all of these `agents` of a selection are in; none when it is for several.
+    /// Returns the selection's sector if it specifies one. Otherwise returns the sector that contains all of `agents`,
+    /// if there is one.
     pub(super) fn sector_of_selection(&self, selection: &Selection, agents: &[AgentId]) -> Option<SectorId> {
         selection.sector.or_else(|| self.only_sector(agents))
     }
 
-    /// The one sector that an event lies in; none when it is for several.
+    /// Returns the sector of a single-sector event, or `None` if the event may span several.
     pub(super) fn sector_of(&self, event: &Event) -> Option<SectorId> {
         match event.scope {
             Scope::Global => self.only_sector(&event.agents),
@@ -150,19 +152,20 @@ impl Topology {
         }
     }
 
-    /// The one sector in which all of these agents are; none for several, or for nobody.
+    /// Returns the single sector that contains all of `agents`, or `None` if they span several or the list is empty.
     fn only_sector(&self, agents: &[AgentId]) -> Option<SectorId> {
         let mut sectors = agents.iter().filter_map(|agent| self.cluster_of(*agent)).map(|cluster| cluster.sector);
         let first = sectors.next()?;
         sectors.all(|sector| sector == first).then_some(first)
     }
 
-    /// Everybody an event means.
+    /// Returns the agents that an event selects.
     pub(super) fn selected<'a>(&'a self, event: &'a Event) -> impl Iterator<Item = &'a AgentRecord> {
         self.roster.agents.values().filter(|a| event.selects(a.id, a.class, a.capabilities.0, a.cluster))
     }
 
-    /// The denominators of an event, fixed at dispatch.
+    /// Counts an event's agents by class for each sector or cluster. These counts are fixed at dispatch and are the
+    /// denominators of the event's rates.
     pub(super) fn enrol(&self, event: &Event, level: Level) -> Vec<Enrolment> {
         let mut counts: BTreeMap<Scope, [u32; 6]> = BTreeMap::new();
         for agent in self.selected(event) {
@@ -183,7 +186,7 @@ fn link_of(agent: &AgentRecord) -> AgentLink {
     AgentLink { agent: agent.id, host: agent.node, class: agent.class, capabilities: agent.capabilities.0 }
 }
 
-/// Everybody enrolled, by class.
+/// Returns the total number of enrolled agents per class.
 pub(super) fn total(enrolments: &[Enrolment]) -> [u32; 6] {
     let mut sum = [0_u32; 6];
     for enrolment in enrolments {

@@ -1,5 +1,6 @@
-//! The way to other nodes and back: messages are sealed, sent and opened here. What this node sends to itself waits in a queue
-//! that the same thread empties.
+//! Message transport: encodes, sends and decodes messages between nodes.
+//!
+//! Messages that the node sends to itself go into a local queue, which the same thread drains.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,16 +13,16 @@ use super::refusal::Refusal;
 use super::shared::Shared;
 use super::view::KeySource;
 use super::view::{Link, Now};
-use super::wire::{Message, Opened, Sealer};
+use super::wire::{DecodedMessage, EnvelopeCodec, Message};
 
-/// Messages of this node to itself that wait, at most.
+/// Capacity of the local queue.
 const LOCAL_MAX: usize = 65_536;
 
 pub(super) struct Transport {
     me: NodeId,
     link: Box<dyn Link>,
-    sealer: Sealer,
-    /// What the sealer signs with.
+    envelope_codec: EnvelopeCodec,
+    /// Source of the key that signs envelopes.
     key: KeySource,
     local: VecDeque<Message>,
     shared: Arc<Shared>,
@@ -31,23 +32,23 @@ impl Transport {
     pub(super) const fn new(
         me: NodeId,
         link: Box<dyn Link>,
-        sealer: Sealer,
+        envelope_codec: EnvelopeCodec,
         key: KeySource,
         shared: Arc<Shared>,
     ) -> Self {
-        Self { me, link, sealer, key, local: VecDeque::new(), shared }
+        Self { me, link, envelope_codec, key, local: VecDeque::new(), shared }
     }
 
     pub(super) const fn me(&self) -> NodeId {
         self.me
     }
 
-    /// The host key in force.
+    /// Returns the current host key.
     pub(super) fn key(&self) -> Arc<SecretKey> {
         (self.key)()
     }
 
-    /// Sends to a node; what can't be sent is counted.
+    /// Sends a message to a node. A failure increments a counter but is not returned.
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
         if to == self.me {
             if self.local.len() >= LOCAL_MAX {
@@ -58,21 +59,21 @@ impl Transport {
             return;
         }
         let now = self.shared.clock.now();
-        self.sealer.sign_with((self.key)());
-        match self.sealer.seal(&now, &message) {
+        self.envelope_codec.sign_with((self.key)());
+        match self.envelope_codec.seal(&now, &message) {
             Ok(frame) => {
                 if !self.link.send(to, frame) {
                     self.shared.count("not_sent");
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, %to, "a message can't be sealed");
+                tracing::debug!(%error, %to, "failed to encode message");
                 self.shared.count("not_sealed");
             }
         }
     }
 
-    /// Sends to whoever is above in the tree, if that is known.
+    /// Sends a message to the parent in the tree, if the parent is known.
     pub(super) fn send_up(&mut self, parent: Option<NodeId>, message: Message) {
         match parent {
             Some(parent) => self.send(parent, message),
@@ -80,17 +81,17 @@ impl Transport {
         }
     }
 
-    /// Sends bytes that are no sealed message.
+    /// Sends a raw frame without an envelope.
     pub(super) fn send_frame(&self, to: NodeId, frame: Bytes) {
         self.link.send(to, frame);
     }
 
-    /// Opens bytes of another node that came at `arrived`.
-    pub(super) fn open(&mut self, arrived: &Now, frame: &[u8]) -> Result<Opened, Refusal> {
-        self.sealer.open(arrived, frame)
+    /// Decodes and validates a frame received at `arrived`.
+    pub(super) fn open(&mut self, arrived: &Now, frame: &[u8]) -> Result<DecodedMessage, Refusal> {
+        self.envelope_codec.open(arrived, frame)
     }
 
-    /// The next message of this node to itself.
+    /// Pops the next message from the local queue.
     pub(super) fn next_local(&mut self) -> Option<Message> {
         self.local.pop_front()
     }

@@ -1,21 +1,21 @@
-//! The instants ahead that this node has heard of, whoever started their events. Pure.
+//! Target times of upcoming events, including those started by other nodes. Sans-IO.
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::EventId;
-use mesh30k_core::time::TimeUs;
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_types::time::TimeUs;
 
-/// Events remembered; of more, those with the nearest instants.
+/// Maximum number of events kept. On overflow, the event with the latest target time is dropped.
 const EVENTS_MAX: usize = 64;
-/// An instant is remembered for so long after it.
+/// A target time is kept for this long after it has passed.
 const KEPT_US: i64 = 5_000_000;
 
-/// T of each event that is to come.
+/// Maps each upcoming event to its target time.
 #[derive(Debug, Default)]
 pub(super) struct Upcoming(BTreeMap<EventId, TimeUs>);
 
 impl Upcoming {
-    /// Something will happen at `target`.
+    /// Records an event's target time.
     pub(super) fn expect(&mut self, event: EventId, target: TimeUs, now: TimeUs) {
         self.0.retain(|_, known| now.since_us(*known) < KEPT_US);
         self.0.insert(event, target);
@@ -27,12 +27,12 @@ impl Upcoming {
         }
     }
 
-    /// It was called off.
+    /// Removes a cancelled event.
     pub(super) fn forget(&mut self, event: EventId) {
         self.0.remove(&event);
     }
 
-    /// The instants after `since`, the nearest first.
+    /// Returns the target times after `since`, earliest first.
     pub(super) fn after(&self, since: TimeUs) -> Vec<TimeUs> {
         let mut targets: Vec<TimeUs> = self.0.values().copied().filter(|target| *target > since).collect();
         targets.sort_unstable();
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_instants_are_known_until_they_are_over_or_called_off() {
+    fn keeps_earliest_targets_until_expired_or_cancelled() {
         let mut upcoming = Upcoming::default();
         for n in (1..=100).rev() {
             upcoming.expect(id(n), TimeUs(n * 1_000_000), TimeUs(0));
@@ -60,6 +60,6 @@ mod tests {
         upcoming.forget(id(2));
         assert_eq!(upcoming.after(TimeUs(1_000_000))[0], TimeUs(3_000_000));
         upcoming.expect(id(200), TimeUs(200_000_000), TimeUs(150_000_000));
-        assert_eq!(upcoming.after(TimeUs(0)), [TimeUs(200_000_000)], "those long past gave up their places");
+        assert_eq!(upcoming.after(TimeUs(0)), [TimeUs(200_000_000)], "past targets are evicted");
     }
 }

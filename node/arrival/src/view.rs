@@ -1,65 +1,65 @@
-//! What the arrival thread needs of the rest of the node, as narrow seams, so that it can be tested without one.
+//! Narrow interfaces from the arrival thread to the rest of the node, so that the thread can be tested in isolation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mesh30k_core::event::ArrivalParams;
-use mesh30k_core::figures::EventOutcome;
-use mesh30k_core::health::HealthView;
-use mesh30k_core::lead::{LeaseError, Tenure};
-use mesh30k_core::time::TimeUs;
+use mesh30k_arrival_core::event::ArrivalParams;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::health::HealthView;
+use mesh30k_membership_core::lead::{LeaseError, Tenure};
+use mesh30k_membership_core::sli::EventOutcome;
 use mesh30k_p2p::Control;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::SharedRoster;
+use mesh30k_types::time::TimeUs;
 
-/// Who leads what, as far as this node has heard. Answers come from memory and never wait.
+/// This node's view of the current coordinators and cluster leads. Methods must answer from memory and must not block.
 pub trait MeshView: Send + Sync + 'static {
-    /// The coordinator of a sector.
+    /// Returns the coordinator of a sector.
     fn coordinator(&self, sector: SectorId) -> Option<NodeId>;
 
-    /// Adds an event that this node coordinated to the key figures.
+    /// Adds an event's outcome to the sector's service-level indicators (SLIs). Called by the sector's coordinator.
     fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs);
 
-    /// Who may act for a cluster at `now`, and by which right.
+    /// Returns the cluster lead at `now`, with the fencing token and rank of its lease.
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)>;
 
-    /// The clusters that a node may act for at `now`, and by which right.
+    /// Returns the clusters that a node leads at `now`, with the fencing token and rank of each lease.
     fn led_by(&self, node: NodeId, now: TimeUs) -> BTreeMap<ClusterId, Tenure>;
 
-    /// Whether a host of agents in a sector is known to be gone at `now`.
+    /// Returns whether `host` is known to be offline at `now`. `sector` must contain agents of that host.
     fn is_gone(&self, sector: SectorId, host: NodeId, now: TimeUs) -> bool;
 
-    /// The mode and the breakers.
+    /// Returns the operating mode and the circuit breakers.
     fn health(&self) -> Arc<HealthView>;
 
-    /// Judges a node that acts for a cluster at `now`.
+    /// Checks that `node` holds a valid lease on the cluster at `now`. `tenure` identifies the lease.
     ///
     /// # Errors
-    /// Why it may not.
+    /// Returns a [`LeaseError`] if it does not.
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError>;
 }
 
-/// The way to other nodes. Never waits; false when the message was dropped.
+/// A non-blocking transport to other nodes.
 pub trait Link: Send + 'static {
-    /// Sends one frame to another node.
+    /// Sends one frame to another node. Returns `false` if the frame was dropped.
     fn send(&self, to: NodeId, frame: Bytes) -> bool;
 }
 
-/// The way to other nodes over the network.
+/// A [`Link`] over the peer-to-peer network.
 pub struct P2pLink {
     control: Control,
     roster: SharedRoster,
 }
 
 impl P2pLink {
-    /// Over lane "event", to peers found by the ledger's roster.
+    /// Creates a link that sends on the "event" lane and looks up peers in the roster.
     #[must_use]
     pub const fn new(control: Control, roster: SharedRoster) -> Self {
         Self { control, roster }
@@ -73,22 +73,22 @@ impl Link for P2pLink {
     }
 }
 
-/// What the ledger says about events.
+/// The ledger's settings for events.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rules {
     /// Keys that may start events.
     pub operators: Vec<PublicKey>,
-    /// Parameters of the arrival tree.
+    /// Parameters for arrival synchronisation.
     pub params: ArrivalParams,
-    /// The node whose clock is mesh time.
+    /// The node whose clock is the source of mesh time.
     pub anchor: NodeId,
 }
 
 impl Rules {
-    /// Reads them from state.
+    /// Reads the rules from the ledger state.
     ///
     /// # Errors
-    /// State that can't be read.
+    /// Fails if the state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
         let p_ppm = query::parameter(state, Parameter::ArrivalPpm)?;
         let margin_ms = query::parameter(state, Parameter::HoldMarginMs)?;
@@ -101,48 +101,48 @@ impl Rules {
     }
 }
 
-/// The host's key that the ledger has now.
+/// Returns the host key that is currently registered on the ledger.
 pub type KeySource = Arc<dyn Fn() -> Arc<SecretKey> + Send + Sync>;
 
-/// Reads the rules in force now.
+/// Reads the current rules.
 pub type RulesSource = Arc<dyn Fn() -> Result<Rules, StateError> + Send + Sync>;
 
-/// One reading of both clocks.
+/// A simultaneous reading of the wall clock and mesh time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// The machine's clock, by which hosted agents run and the harness scores.
+    /// Wall-clock time. It drives the hosted agents, and the harness treats it as true time.
     pub wall_us: i64,
     pub mesh: TimeUs,
-    /// By how much this node's mesh time was corrected until now, in sum, microseconds.
+    /// Sum of all corrections applied to this node's mesh time so far, in microseconds.
     pub corrected_us: i64,
 }
 
 impl Now {
-    /// When the machine's clock will show this mesh time.
+    /// Converts a mesh time to wall-clock time.
     #[must_use]
     pub const fn wall_at(&self, mesh: TimeUs) -> i64 {
         self.wall_us.saturating_add(mesh.since_us(self.mesh))
     }
 }
 
-/// The two clocks of the node: the machine's, and mesh time as a function of it.
+/// The node's two clocks: the wall clock, and mesh time derived from it.
 #[derive(Clone)]
 pub struct ArrivalClock(Arc<dyn Fn(i64) -> Now + Send + Sync>);
 
 impl ArrivalClock {
-    /// `at` reads both when the machine's clock shows the given time.
+    /// Creates a clock from a function that maps a wall-clock time to a reading of both clocks.
     #[must_use]
     pub fn new(at: impl Fn(i64) -> Now + Send + Sync + 'static) -> Self {
         Self(Arc::new(at))
     }
 
-    /// Reads both.
+    /// Reads both clocks.
     #[must_use]
     pub fn now(&self) -> Now {
         self.at(wall_us())
     }
 
-    /// Both at an instant of the machine's clock.
+    /// Returns the reading of both clocks at the given wall-clock time.
     #[must_use]
     pub fn at(&self, wall_us: i64) -> Now {
         (self.0)(wall_us)
@@ -154,11 +154,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wakeups_in_mesh_time_come_back_to_the_machines_clock() {
+    fn mesh_time_converts_to_wall_clock() {
         let clock = ArrivalClock::new(|wall_us| Now { wall_us, mesh: TimeUs(wall_us - 300), corrected_us: 0 });
         let now = clock.at(1_000_000);
         assert_eq!(now.mesh, TimeUs(999_700));
         assert_eq!(now.wall_at(TimeUs(1_000_700)), 1_001_000);
-        assert!(now.wall_at(TimeUs(i64::MIN)) < 0, "a wakeup long past stays long past");
+        assert!(now.wall_at(TimeUs(i64::MIN)) < 0, "conversion must not wrap around");
     }
 }

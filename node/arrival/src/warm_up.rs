@@ -1,42 +1,45 @@
-//! How far the measuring of links has come, for readiness.
+//! Warm-up state: the progress of measuring the agents' latencies, used by the readiness check.
 
-/// How far the measuring of links has come.
+/// Progress of measuring the agents' latencies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WarmUp {
-    /// Machine agents that are up in the clusters this node leads; humans take hours to measure and are not waited for.
+    /// Number of live non-human agents in the clusters led by this node. Human agents are excluded because measuring
+    /// them takes hours.
     pub led: u32,
-    /// Of those, with enough exchanges.
+    /// Number of agents in `led` with enough probe samples.
     pub led_warm: u32,
-    /// Machine agents that are up in the sectors this node watches: those it keeps, or all while it plans and starts events.
+    /// Number of live non-human agents in the subscribed sectors.
     pub mesh: u32,
-    /// Of those, with enough exchanges, as the coordinators report it.
+    /// Number of agents in `mesh` with enough probe samples, as reported by the coordinators.
     pub mesh_warm: u32,
-    /// Sectors whose coordinator reports to this node.
+    /// Number of subscribed sectors that have sent a report.
     pub sectors: u32,
-    /// Sectors whose coordinator should.
+    /// Number of subscribed sectors.
     pub watched: u32,
     pub known_sectors: u32,
-    /// This node has seen the mesh formed. When a lead is lost later, its agents are measured anew, and that keeps nobody from serving.
+    /// Whether [`Self::is_formed`] has ever been true on this node. The node then stays ready, even if agents must be
+    /// measured again after a cluster lead fails.
     pub was_formed: bool,
 }
 
-/// Share of the machine agents that have to be measured before a mesh counts as formed.
+/// Fraction of the non-human agents that must be measured before the mesh counts as formed.
 const FORMED_PPM: u32 = 990_000;
 
 impl WarmUp {
-    /// What follows `before`: a mesh that was formed once stays so.
+    /// Carries `was_formed` over from `before`. Once set, the flag stays set.
     #[must_use]
     pub(super) fn after(self, before: &Self) -> Self {
         Self { was_formed: before.was_formed || self.is_formed(), ..self }
     }
 
-    /// Whether all but a hundredth are measured.
+    /// Returns whether at least 99 % of the agents are measured.
     #[must_use]
     pub fn is_formed(&self) -> bool {
         self.is_warm(FORMED_PPM)
     }
 
-    /// Whether at least `ppm` of everybody, here and in the sectors watched, are measured.
+    /// Returns whether the fraction of measured agents is at least `ppm` parts per million. This must hold both in this
+    /// node's clusters and in the subscribed sectors.
     #[must_use]
     pub fn is_warm(&self, ppm: u32) -> bool {
         let enough = |warm: u32, all: u32| u64::from(warm) * 1_000_000 >= u64::from(all) * u64::from(ppm);
@@ -61,15 +64,15 @@ mod tests {
     };
 
     #[test]
-    fn warm_needs_somebody_and_both_counts() {
+    fn warm_requires_sectors_and_both_thresholds() {
         assert!(!WarmUp::default().is_warm(0), "an empty mesh is not warm");
         assert!(WARM.is_warm(900_000));
-        assert!(!WarmUp { sectors: 1, ..WARM }.is_warm(900_000), "a sector that says nothing is not known to be warm");
+        assert!(!WarmUp { sectors: 1, ..WARM }.is_warm(900_000), "every subscribed sector must report");
         assert!(!WARM.is_warm(910_000));
     }
 
     #[test]
-    fn a_lead_that_is_lost_unforms_nothing() {
+    fn was_formed_survives_lead_loss() {
         let formed = WarmUp { led_warm: 10, mesh_warm: 99, ..WARM };
         let seen = [WARM, formed, WARM].into_iter().scan(WarmUp::default(), |before, now| {
             *before = now.after(before);

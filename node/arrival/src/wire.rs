@@ -1,96 +1,100 @@
-//! What travels on lane "event", and how it is sealed and opened. Kinds are only ever appended.
+//! Wire format of the "event" lane: messages and their envelope codec. New enum variants may only be appended.
 
 use std::sync::Arc;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
-use mesh30k_core::council::{ToConvener, ToHost};
-use mesh30k_core::event::{DownMessage, EventId, HostMessage, HostReply, LeadTimeReport, Probe, UpMessage};
-use mesh30k_core::lead::Tenure;
-use mesh30k_core::wire::{
-    Envelope, Frame, HlcClock, MAX_BODY_BYTES, MessageIdSource, Seen, SeenIds, WireError, context_digest,
-};
+use mesh30k_arrival_core::council::{ToConvener, ToHost};
+use mesh30k_arrival_core::event::{DownMessage, EventId, HostMessage, HostReply, LeadTimeReport, Probe, UpMessage};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::{ChainContext, Domain};
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope, SectorId};
+use mesh30k_membership_core::lead::Tenure;
+use mesh30k_types::wire::{
+    Envelope, Frame, HlcClock, MAX_BODY_BYTES, MessageIdSource, Seen, SeenIds, WireError, context_digest,
+};
 
 use super::refusal::Refusal;
 use super::view::Now;
 
-/// A message is void after this; events and what follows from them carry their own, later end.
+/// Default time to live of a message. If the message carries an event, it stays valid at least until the event expires.
 const MESSAGE_TTL_US: i64 = 10_000_000;
-/// Ids of messages remembered against repetition: some seconds of the busiest lead's traffic.
+/// Number of message ids kept for deduplication. This covers a few seconds of the busiest cluster lead's traffic.
 const SEEN_MAX: usize = 16_384;
 
-/// How many agents gave one answer to a question.
+/// The number of agents that gave one particular answer.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct AnswerCount {
-    /// What they said.
+    /// The answer text.
     pub(super) answer: String,
     pub(super) count: u32,
 }
 
-/// Answers of agents of one host, to one event.
+/// The answers of one host's agents to one event.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) struct Said {
+pub(super) struct EventAnswers {
     pub(super) event: EventId,
-    pub(super) groups: Vec<SaidGroup>,
+    pub(super) groups: Vec<AnswerGroup>,
 }
 
-/// One answer, and in whose slots it was given: of a slot's two answers only the first counts.
+/// One answer and the agents that gave it. A standby's answer is listed under its primary. Only the first answer per
+/// primary counts.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub(super) struct SaidGroup {
+pub(super) struct AnswerGroup {
     pub(super) answer: String,
     pub(super) slots: Vec<AgentId>,
 }
 
-/// What a lead has found out about one agent, told to its host for the heartbeat.
+/// A cluster lead's latency estimate for one agent. The agent's host reports it in heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Estimate {
     pub(super) agent: AgentId,
-    /// Median of delay and work together, microseconds.
+    /// Median of network delay plus processing time, in microseconds.
     pub(super) median_us: u32,
-    /// From the median to the 90th percentile, microseconds.
+    /// Distance from the median to the 90th percentile, in microseconds.
     pub(super) spread_us: u32,
 }
 
-/// A message on lane "event".
+/// A message on the "event" lane.
 #[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Message {
-    /// To the coordinator of a sector or the lead of a cluster.
+    /// Sent down the tree to a sector coordinator or a cluster lead.
     Down { child: Scope, message: DownMessage },
-    /// From a lead (with its right; what its cluster needs goes into `LeadTimes`) or a coordinator (without one). Summaries are signed in the envelope.
+    /// Sent up the tree by a cluster lead (with `tenure`) or a coordinator (without). The envelope of a summary is
+    /// signed. Cluster leads send their lead-time reports as `LeadTimes` instead.
     Up { tenure: Option<Tenure>, message: UpMessage, answers: Vec<AnswerCount> },
-    /// From a lead to a host.
+    /// Sent by a cluster lead to a host.
     Host { cluster: ClusterId, tenure: Tenure, message: HostMessage },
-    /// From a host to a lead; unsigned, for the link is authenticated and the answers end here.
-    Reply { reply: HostReply, said: Vec<Said> },
-    /// Between leads and hosts: what one node has for another at the same time.
+    /// Sent by a host to a cluster lead. Unsigned, because the connection is authenticated and the reply is not
+    /// forwarded.
+    Reply { reply: HostReply, said: Vec<EventAnswers> },
+    /// A batch of items between a cluster lead and a host.
     Bundle { items: Vec<Bundled> },
-    /// To a coordinator: please report this sector's needs to me for a while; now as well, if I have no report yet.
-    Watch { sector: SectorId, is_news: bool },
-    /// To a coordinator: what the clusters need that a node leads there. A message for each would be most of what an idle mesh
-    /// sends.
+    /// Subscribes temporarily to a sector's lead-time reports. `wants_report` means that the sender has no report yet and
+    /// wants one immediately.
+    Watch { sector: SectorId, wants_report: bool },
+    /// A batch of lead-time reports from one cluster lead to a coordinator. Without batching, these reports would make
+    /// up most of an idle mesh's traffic.
     LeadTimes { reports: Vec<ClusterLeadTimes> },
-    /// From the convener of a council.
+    /// Sent by a council's convener to a member's host.
     ToHost(ToHost),
-    /// From a host of its members.
+    /// Sent by a member's host to the council's convener.
     ToConvener(ToConvener),
 }
 
-/// What leads and hosts tell each other often, and need not tell alone.
+/// A frequent message between cluster leads and hosts that can be batched.
 #[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
 pub(super) enum Bundled {
-    /// From a lead to a host: a clock exchange with some of its agents.
+    /// A clock probe from a cluster lead to some of a host's agents.
     Probe { tenure: Tenure, probe: Probe },
-    /// From a host to a lead: as [`Message::Reply`], where nothing was asked.
+    /// A host's reply, like [`Message::Reply`] but without answers to questions.
     Answers(HostReply),
-    /// From a lead to a host: how its agents are seen from there.
+    /// A cluster lead's latency estimates for a host's agents.
     Estimates { cluster: ClusterId, tenure: Tenure, estimates: Vec<Estimate> },
 }
 
-/// What a cluster needs, and its lead's right to say so.
+/// A cluster's lead-time report, with the fencing token and rank of the sender's lease.
 #[derive(Clone, Debug, PartialEq, BorshSerialize, BorshDeserialize)]
 pub(super) struct ClusterLeadTimes {
     pub(super) tenure: Tenure,
@@ -99,7 +103,7 @@ pub(super) struct ClusterLeadTimes {
 
 impl Message {
     fn is_aggregate(&self) -> bool {
-        matches!(self, Self::Up { message: UpMessage::Aggregate(_), .. })
+        matches!(self, Self::Up { message: UpMessage::Aggregate(_) | UpMessage::Progress(_), .. })
     }
 
     fn expires_us(&self, now: &Now) -> i64 {
@@ -112,16 +116,16 @@ impl Message {
     }
 }
 
-/// A message that was opened.
+/// A decoded and validated message.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct DecodedMessage {
     pub(super) message: Message,
-    /// Who signed the envelope, where it had to be signed.
+    /// The envelope's signer, for messages that must be signed.
     pub(super) signer: Option<PublicKey>,
 }
 
-/// Puts messages into envelopes and takes them out.
-pub(super) struct Sealer {
+/// Envelope codec: wraps outgoing messages and validates incoming ones.
+pub(super) struct EnvelopeCodec {
     context: ChainContext,
     chain: Hash,
     key: Arc<SecretKey>,
@@ -130,8 +134,9 @@ pub(super) struct Sealer {
     seen: SeenIds,
 }
 
-impl Sealer {
-    /// For node `me` with its host key; `counter` is random, so that a restart repeats no id.
+impl EnvelopeCodec {
+    /// Creates a codec for node `me` with its host key. `counter` must be random so that message ids do not repeat
+    /// after a restart.
     pub(super) fn new(context: ChainContext, me: NodeId, key: SecretKey, counter: u32) -> Self {
         Self {
             context,
@@ -143,15 +148,15 @@ impl Sealer {
         }
     }
 
-    /// From now on the host has this key.
+    /// Sets the key that signs subsequent envelopes.
     pub(super) fn sign_with(&mut self, key: Arc<SecretKey>) {
         self.key = key;
     }
 
-    /// The bytes of a message.
+    /// Wraps a message in an envelope and encodes it.
     pub(super) fn seal(&mut self, now: &Now, message: &Message) -> Result<Bytes, WireError> {
         let id = self.ids.next_id(u64::try_from(now.mesh.0 / 1_000).unwrap_or(0));
-        let expires = mesh30k_core::time::TimeUs(message.expires_us(now));
+        let expires = mesh30k_types::time::TimeUs(message.expires_us(now));
         let stamp = self.hlc.tick(now.mesh);
         let envelope = Envelope::new(self.chain, id, stamp, expires, encode(message));
         let envelope =
@@ -159,8 +164,9 @@ impl Sealer {
         Ok(Bytes::from(envelope.encode()?))
     }
 
-    /// Opens bytes: size, version, form, chain, expiry, repetition, and the signature of what must be signed.
-    pub(super) fn open(&mut self, now: &Now, bytes: &[u8]) -> Result<Opened, Refusal> {
+    /// Decodes and validates a frame. Checks the size, version, format, chain and expiry, verifies any required
+    /// signature, and rejects duplicates.
+    pub(super) fn open(&mut self, now: &Now, bytes: &[u8]) -> Result<DecodedMessage, Refusal> {
         let envelope = match Frame::decode(bytes)? {
             Frame::Message(envelope) => envelope,
             Frame::VersionsKnown(versions) => return Err(Refusal::OldPeer { versions }),
@@ -173,8 +179,9 @@ impl Sealer {
             Seen::New => {}
             Seen::Duplicate | Seen::Expired => return Err(Refusal::Duplicate { id: envelope.id }),
         }
-        // A stamp from the future is not adopted; the message itself may be fine.
+        // The hybrid logical clock rejects a timestamp that is too far in the future. Ignore that error, because the
+        // message itself may still be valid.
         let _ = self.hlc.observe(now.mesh, envelope.hlc);
-        Ok(Opened { message, signer })
+        Ok(DecodedMessage { message, signer })
     }
 }

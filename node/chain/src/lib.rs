@@ -1,47 +1,80 @@
-//! The ledger as the application of consensus: what a validator executes, stores, signs and proposes.
+//! The ledger service of a running node.
 //!
-//! Decides and stores; sockets, tasks and clocks belong to whoever drives it. A node drives it over libp2p and RocksDB, the
-//! fault simulation in `tests/faults` over a seeded network and a disk in memory: the same code.
+//! This crate connects the state machine in `mesh30k-chain-core` to the network, the database and the tokio runtime. In
+//! each epoch the node has one of two roles:
+//!
+//! - A **validator** takes part in the global Raft group, which orders blocks. It executes each block and votes on the
+//!   result. A quorum of votes forms the certificate that makes the block final.
+//! - An **observer** receives certified blocks by gossip or block sync, executes them and checks the results. If it
+//!   starts far behind, it first downloads a certified snapshot.
+//!
+//! # Main types
+//! - [`base_services::BaseServices`] starts the network and the ledger. [`start()`] and [`LedgerService`] start only the
+//!   ledger.
+//! - [`LedgerHandle`] is the interface for the rest of the node: it reads final state, submits transactions, waits for
+//!   finality and builds proofs.
+//! - [`Announcer`] validates gossiped blocks.
+//! - [`SyncRequest`], [`TxMessage`] and [`ValidatorNotice`] are the messages between nodes.
+//!
+//! # Data flow
+//! A submitted transaction is validated, added to the [`Mempool`] and forwarded to the leader. It is rebroadcast to all
+//! validators until a block includes it or it expires. Validators also submit evidence of equivocation to the ledger
+//! and sponsor the registration of new nodes.
+//!
+//! # Invariants
+//! - Reads through [`LedgerHandle::read`] see only final state, and never part of a block.
+//! - A halt is persisted, so the node stays halted after a restart.
+//! - If the state cannot be read or written while blocks are applied, the process exits.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod app;
-mod archive;
-mod catch_up;
-mod chunk_plan;
-mod core;
-mod leader_watch;
-mod left_out;
-mod mempool;
-mod offers;
-mod order;
-mod recovery_follower;
-mod restart;
-mod signature_cache;
-mod snapshot;
-mod state_cache;
-mod store;
-mod validator;
-mod watchdog;
+mod announcer;
+pub mod archive;
+pub mod base_services;
+mod censorship;
+pub mod disk;
+mod driver;
+mod epochs;
+mod evidence;
+mod halt;
+mod handle;
+mod host_key;
+mod manifest_parts;
+mod missed_votes;
+mod observer;
+pub mod offences;
+pub mod own;
+mod peers;
+mod recent;
+pub mod recovery;
+mod requests;
+mod snapshot_server;
+mod snapshot_sync;
+mod sponsor;
+mod stall_diagnostics;
+mod start;
+pub mod stopped_node;
+mod submission;
+mod submission_queue;
+mod sync;
+mod upgrade;
+mod validator_set_proof;
+mod wire;
 
-pub use app::{Hooks, LedgerApp, MAX_ORDER_AHEAD_MS, Shared, Worker};
-pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
-pub use catch_up::{CatchUp, Wanted};
-pub use chunk_plan::{
-    Ask, ChunkOutcome, ChunkPlan, Due, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS, PER_SOURCE_MAX, SOURCES_MAX,
-};
-pub use core::{Applied, Core, Finalized, StorageFailed};
-pub use leader_watch::{Complaint, LOOK_MS, LeaderAction, LeaderView, LeaderWatch, PATIENCE_MS};
-pub use left_out::LeaderLook;
-pub use mempool::{Mempool, PoolRefusal};
-pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
-pub use order::order;
-pub use recovery_follower::{HandOverFailed, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError};
-pub use restart::{
-    ObeyError, Restart, RestartRefused, Restartable, SignedRestart, SignedStatement, Statement, StatementError,
-    TailBlock, make_statement, obey,
-};
-pub use signature_cache::SignatureCache;
-pub use snapshot::{SnapshotFailed, SnapshotView};
-pub use store::{FinalBlock, LedgerStore, StoredBlock};
-pub use validator::{Effect, Proposal, Validator};
-pub use watchdog::{Watchdog, run_watchdog};
+pub use mesh30k_chain_core::{LedgerStore, Mempool, MempoolError, SignatureCache, StoredBlock};
+
+pub use announcer::Announcer;
+pub use evidence::{EvidenceKind, EvidenceRow, EvidenceState};
+pub use halt::read as halt_report;
+pub use handle::{ChainStatus, FinalBlockTip, LedgerHandle, StateProofError, SubmitError, TxStatus, halt_path};
+pub use sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
+pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_sign_log, start};
+pub use wire::{Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, ValidatorNotice};
+
+use mesh30k_runtime::supervise::end_process;
+
+/// Terminates the process after a fatal storage error. After a restart, the node resumes from the last final block.
+fn stop_process(error: &dyn std::fmt::Display) -> ! {
+    end_process(format_args!(
+        "the ledger state can no longer be trusted ({error}); check the disk, then restart the node"
+    ))
+}

@@ -1,13 +1,13 @@
-//! The folder of one node: what lies where, and that only one process uses it.
+//! A node's data directory: its layout, and the lock that limits it to one process.
 //!
 //! ```text
-//! DIR/lock       held by the running process; its pid inside
-//! DIR/store_id   32 random bytes (hex), made once; registered on the ledger, so that a wiped disk is noticed
-//! DIR/db/        RocksDB
-//! DIR/db_made    empty; there since the database was first opened, so that a lost one is noticed
-//! DIR/keys/      unattended keys of the node
-//! DIR/signlog    the votes this validator signed; never part of a backup
-//! DIR/checkpoints/  sealed state of its attached agents, and copies that it keeps for others
+//! DIR/lock          locked by the running process; contains its PID
+//! DIR/store_id      32 random bytes (hex), created once; registered on the ledger to detect a wiped disk
+//! DIR/db/           RocksDB
+//! DIR/db_made       empty marker, created with the database to detect its loss
+//! DIR/keys/         the node's unencrypted keys
+//! DIR/signlog       votes signed by this validator; never part of a backup
+//! DIR/checkpoints/  encrypted checkpoints of attached agents, and replicas held for other nodes
 //! ```
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -17,49 +17,49 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 
-/// Bytes read of a lock or id file.
+/// Maximum number of bytes read from a lock or ID file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;
-/// Subfolders made when the folder is opened.
+/// Subdirectories created when the data directory is opened.
 const FOLDERS: [&str; 2] = ["db", "keys"];
-/// The file that says that there was a database.
-const DATABASE_MADE: &str = "db_made";
+/// Name of the marker file that is written once the database has been created.
+const DATABASE_MARKER: &str = "db_made";
 
-/// A data directory that can't be used.
+/// An error from opening a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// Another process runs on it.
+    /// Another process holds the lock.
     #[error("data directory {path} is in use by {}; stop that node or choose another with node.data_dir", pid.map_or_else(
         || "another process".to_owned(), |pid| format!("pid {pid}")))]
     InUse {
         path: PathBuf,
-        /// Who holds it, if the lock file says so.
+        /// PID of the lock holder, if the lock file contains it.
         pid: Option<u32>,
     },
-    /// The id is gone while the database is not.
+    /// The database exists, but the store ID is missing.
     #[error(
-        "data directory {path} has a database but no store_id; restore store_id from a backup, or begin in an empty folder \
-        (the node then registers as a new one)"
+        "data directory {path} has a database but no store_id; restore store_id from a backup, or start with \
+         an empty directory to register as a new node"
     )]
     StoreIdMissing { path: PathBuf },
-    /// The database is gone while the id is not.
+    /// The store ID exists, but the database is missing.
     #[error(
-        "data directory {path} has lost its database: a node that has forgotten what it voted for must not come back under its \
-        old id; restore the old directory, or begin in an empty folder and join as a new node"
+        "data directory {path} has lost its database, and a node must not rejoin under its old ID without its \
+         voting history; restore the old directory, or start with an empty directory and join as a new node"
     )]
     DatabaseMissing { path: PathBuf },
-    /// The id is not an id.
-    #[error("{path} is damaged: it must hold 64 hexadecimal digits; restore it from a backup")]
+    /// The store ID file is malformed.
+    #[error("{path} is damaged: it must contain 64 hexadecimal digits; restore it from a backup")]
     StoreIdDamaged { path: PathBuf },
-    /// The network's name can't be a folder's.
-    #[error("chain name {name:?} can't be a folder: use 1 to 32 of a-z, 0-9 and '-'")]
+    /// The chain name is not a valid directory name.
+    #[error("chain name {name:?} is not a valid directory name: use 1 to 32 characters from a-z, 0-9 and '-'")]
     BadChainName { name: String },
-    /// Nobody says where data may go.
+    /// No default location is available, because neither `XDG_DATA_HOME` nor `HOME` is usable.
     #[error("neither XDG_DATA_HOME nor HOME is set to an absolute path; set node.data_dir")]
     NoHome,
-    /// The operating system gave no randomness.
-    #[error("the operating system gave no random bytes for a store id: {reason}")]
+    /// The operating system's random number generator failed.
+    #[error("cannot generate a random store ID: {reason}")]
     NoRandomness { reason: String },
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{action} {path} failed")]
     Io {
         action: &'static str,
@@ -69,7 +69,8 @@ pub enum DataDirError {
     },
 }
 
-/// Where people's data lies: `$XDG_DATA_HOME/mesh30k`, else `$HOME/.local/share/mesh30k`. The caller reads the environment.
+/// Returns the user's data directory: `$XDG_DATA_HOME/mesh30k`, or else `$HOME/.local/share/mesh30k`. The caller passes
+/// in both variables.
 ///
 /// # Errors
 /// [`DataDirError::NoHome`] if neither is an absolute path.
@@ -80,16 +81,17 @@ pub fn data_home(xdg_data_home: Option<&str>, home: Option<&str>) -> Result<Path
     base.map(|base| base.join("mesh30k")).ok_or(DataDirError::NoHome)
 }
 
-/// Folder of the keys of the node whose data directory this is.
+/// Returns the key directory inside a node's data directory.
 #[must_use]
 pub fn keys_of(data_dir: &Path) -> PathBuf {
     data_dir.join("keys")
 }
 
-/// The default folder of the node of a chain: one folder per network.
+/// Returns the default data directory for a chain. Each chain has a separate directory.
 ///
 /// # Errors
-/// [`DataDirError::BadChainName`] for a name that would leave the folder, [`DataDirError::NoHome`].
+/// [`DataDirError::BadChainName`] if the name is invalid, which prevents path traversal. [`DataDirError::NoHome`] if
+/// there is no base directory.
 pub fn default_path(chain: &str, xdg_data_home: Option<&str>, home: Option<&str>) -> Result<PathBuf, DataDirError> {
     if mesh30k_ledger::types::ChainId::new(chain).is_err() {
         return Err(DataDirError::BadChainName { name: chain.chars().take(64).collect() });
@@ -97,25 +99,25 @@ pub fn default_path(chain: &str, xdg_data_home: Option<&str>, home: Option<&str>
     Ok(data_home(xdg_data_home, home)?.join(chain))
 }
 
-/// An open data directory; closing it (or the end of the process, however it ends) lets the next one in.
+/// An open, locked data directory. The lock is released on drop, or when the process exits for any reason.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     store_id: [u8; 32],
-    /// The operating system ties the lock to this open file.
+    /// The lock lasts as long as this file is open.
     _lock: File,
 }
 
 impl DataDir {
-    /// Opens a folder, making what is missing.
+    /// Opens and locks a data directory, creating any missing parts.
     ///
     /// # Errors
-    /// [`DataDirError`] names the folder or file and what to do.
+    /// [`DataDirError`] if the directory is in use, incomplete or inaccessible.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         make_folder(path)?;
         let lock = lock(path)?;
         let store_id = load_or_create_store_id(path)?;
-        if path.join(DATABASE_MADE).exists() && !has_database(path) {
+        if path.join(DATABASE_MARKER).exists() && !has_database(path) {
             return Err(DataDirError::DatabaseMissing { path: path.to_owned() });
         }
         for folder in FOLDERS {
@@ -124,61 +126,62 @@ impl DataDir {
         Ok(Self { path: path.to_owned(), store_id, _lock: lock })
     }
 
-    /// The folder.
+    /// Returns the directory's path.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Random id of this disk.
+    /// Returns the random ID of this data directory.
     #[must_use]
     pub fn store_id(&self) -> [u8; 32] {
         self.store_id
     }
 
-    /// Folder of the database.
+    /// Returns the database directory.
     #[must_use]
     pub fn db(&self) -> PathBuf {
         self.path.join("db")
     }
 
-    /// Remembers that the database was made: from now on the folder is refused when it is lost. To be called when the
-    /// database is open and before anything is signed.
+    /// Writes a marker that records the database's creation. [`Self::open`] uses it to detect a lost database.
+    ///
+    /// Call this after opening the database and before signing anything.
     ///
     /// # Errors
-    /// [`DataDirError::Io`].
-    pub fn note_database(&self) -> Result<(), DataDirError> {
-        let path = self.path.join(DATABASE_MADE);
+    /// [`DataDirError::Io`] if the marker cannot be written.
+    pub fn mark_database_created(&self) -> Result<(), DataDirError> {
+        let path = self.path.join(DATABASE_MARKER);
         let noted = File::create(&path).and_then(|file| file.sync_all()).and_then(|()| sync_folder(&self.path));
         noted.map_err(|source| DataDirError::Io { action: "creating", path, source })
     }
 
-    /// Folder of the node's own keys.
+    /// Returns the directory of the node's keys.
     #[must_use]
     pub fn keys(&self) -> PathBuf {
         keys_of(&self.path)
     }
 
-    /// File of the sign-log; `consensus` makes it.
+    /// Returns the path of the sign log, which the consensus layer creates.
     #[must_use]
     pub fn sign_log(&self) -> PathBuf {
         self.path.join("signlog")
     }
 
-    /// File of the key figures that this node counted.
+    /// Returns the path of the file that stores this node's service-level indicator (SLI) history.
     #[must_use]
     pub fn figures(&self) -> PathBuf {
         self.path.join("figures.json")
     }
 
-    /// Folder of attached agents and tokens.
+    /// Returns the directory that stores attached agents and their access tokens.
     #[must_use]
     pub fn attached(&self) -> PathBuf {
         self.path().join("attached")
     }
 }
 
-/// The process that runs on a folder, if one does; does not disturb it.
+/// Returns the PID of the process that holds a directory's lock, if any. Checking does not disturb the lock.
 #[must_use]
 pub fn holder(path: &Path) -> Option<u32> {
     let mut file = File::open(path.join("lock")).ok()?;
@@ -190,14 +193,14 @@ pub fn holder(path: &Path) -> Option<u32> {
 
 fn make_folder(path: &Path) -> Result<(), DataDirError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|source| DataDirError::Io { action: "making folder", path: path.to_owned(), source })
+    made.map_err(|source| DataDirError::Io { action: "creating directory", path: path.to_owned(), source })
 }
 
-/// Takes the lock of a folder, until the file is closed or the process ends. It is the operating system's, not the file's existence: what a
-/// dead process leaves behind holds nobody up.
+/// Locks a directory until the returned file is closed or the process exits. The lock uses `flock`, so a stale lock
+/// file from a crash is harmless.
 ///
 /// # Errors
-/// [`DataDirError::InUse`], or the file system's own.
+/// [`DataDirError::InUse`] or [`DataDirError::Io`].
 pub fn lock(dir: &Path) -> Result<File, DataDirError> {
     let path = dir.join("lock");
     let io = |action| {
@@ -245,12 +248,12 @@ fn load_or_create_store_id(dir: &Path) -> Result<[u8; 32], DataDirError> {
     }
     let mut id = [0_u8; 32];
     getrandom::fill(&mut id).map_err(|error| DataDirError::NoRandomness { reason: error.to_string() })?;
-    // Written aside and renamed: a crash leaves a whole id or none.
+    // Write to a temporary file and rename it, so that a crash cannot leave a partial ID.
     let aside = dir.join("store_id.new");
     let mut file = File::create(&aside).map_err(io("creating"))?;
     file.write_all(hex::encode(id).as_bytes()).and_then(|()| file.sync_all()).map_err(io("writing"))?;
     fs::rename(&aside, &path).map_err(io("naming"))?;
-    sync_folder(dir).map_err(io("syncing folder of"))?;
+    sync_folder(dir).map_err(io("syncing the directory of"))?;
     Ok(id)
 }
 
@@ -269,10 +272,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_process_is_told_the_pid_and_a_closed_folder_opens_again() {
+    fn lock_reports_holder_and_releases_on_drop() {
         let dir = tempfile::tempdir().unwrap();
         let first = DataDir::open(dir.path()).unwrap();
-        // A second open file conflicts as a second process does.
+        // A second file handle conflicts in the same way as a second process.
         let error = DataDir::open(dir.path()).unwrap_err();
         let pid = std::process::id();
         assert!(matches!(error, DataDirError::InUse { pid: Some(held), .. } if held == pid));
@@ -286,10 +289,10 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_held_by_another_process_ends_with_that_process() {
+    fn lock_is_released_when_holder_dies() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("lock"), "").unwrap();
-        // `flock` of util-linux holds the lock while it runs `cat`, which lives as long as its input.
+        // `flock` from util-linux takes the lock, and `cat` holds it until its input is closed.
         let script = "exec 9<>\"$0\"; flock -n 9 || exit 1; echo $$ >&9; echo held; exec cat";
         let mut command = Command::new("sh");
         command.args(["-c", script]).arg(dir.path().join("lock")).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -300,13 +303,13 @@ mod tests {
         assert!(matches!(error, DataDirError::InUse { pid: Some(pid), .. } if pid == child.id()), "{error}");
         child.kill().unwrap();
         child.wait().unwrap();
-        // The dead process' file is still there, and in nobody's way.
+        // The dead process's lock file remains, but does not block opening.
         assert!(fs::read_to_string(dir.path().join("lock")).unwrap().contains(&child.id().to_string()));
         DataDir::open(dir.path()).unwrap();
     }
 
     #[test]
-    fn the_store_id_is_made_once_and_never_again_over_a_database() {
+    fn store_id_is_never_regenerated_over_database() {
         let dir = tempfile::tempdir().unwrap();
         let first = DataDir::open(dir.path()).unwrap();
         let id = first.store_id();
@@ -322,14 +325,14 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_lost_its_database_is_refused() {
+    fn rejects_directory_that_lost_its_database() {
         let dir = tempfile::tempdir().unwrap();
         let first = DataDir::open(dir.path()).unwrap();
         drop(first);
-        // Laid out and never run.
+        // A directory that was created but never used has no database, and still opens.
         let second = DataDir::open(dir.path()).unwrap();
         fs::write(second.db().join("CURRENT"), "x").unwrap();
-        second.note_database().unwrap();
+        second.mark_database_created().unwrap();
         drop(second);
         DataDir::open(dir.path()).unwrap();
         fs::remove_dir_all(dir.path().join("db")).unwrap();
@@ -339,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_is_one_folder_per_network() {
+    fn default_directory_is_per_network() {
         let path = default_path("local-1", Some("/data"), Some("/home/x")).unwrap();
         assert_eq!(path, Path::new("/data/mesh30k/local-1"));
         let path = default_path("local-1", Some("relative"), Some("/home/x")).unwrap();
@@ -351,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_private_and_in_place() {
+    fn directories_are_created_private() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
         let open = DataDir::open(&dir.path().join("a/b")).unwrap();

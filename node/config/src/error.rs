@@ -1,9 +1,9 @@
-//! What is wrong with a setting, and where it was made.
+//! Configuration errors. Each names the file, variable or flag that caused it.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Where a setting comes from.
+/// The source of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
     /// The built-in default.
@@ -27,34 +27,34 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A configuration that can't be used.
+/// An invalid or unreadable configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file can't be read.
-    #[error("configuration file {path} can't be read")]
+    /// The file cannot be read.
+    #[error("cannot read configuration file {path}")]
     Read {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    /// The file is far larger than a configuration is.
+    /// The file exceeds the size limit.
     #[error("configuration file {path} is larger than {limit} bytes")]
     TooLarge { path: PathBuf, limit: u64 },
-    /// The file is not TOML.
-    #[error("configuration file {path} is not TOML: {message}")]
+    /// The file is not valid TOML.
+    #[error("configuration file {path} is not valid TOML: {message}")]
     Syntax { path: PathBuf, message: String },
-    /// A key nobody knows.
+    /// The key is unknown.
     #[error("{origin}: unknown key {key}{}", hint(nearest.as_deref()))]
     UnknownKey {
         origin: Origin,
         key: String,
-        /// The known key most like it.
+        /// The most similar known key.
         nearest: Option<String>,
     },
-    /// A value of another type.
+    /// The value has the wrong type.
     #[error("{origin}: {key} must be {expected}, not {found}")]
     WrongType { origin: Origin, key: String, expected: String, found: String },
-    /// A number outside its range.
+    /// The number is out of range.
     #[error("{origin}: {key} = {value} is out of range: {min} to {max}{}", unit_suffix(unit))]
     OutOfRange {
         origin: Origin,
@@ -62,14 +62,14 @@ pub enum ConfigError {
         value: i64,
         min: i64,
         max: i64,
-        /// Unit of these numbers, may be empty.
+        /// Unit of the value and its bounds. May be empty.
         unit: &'static str,
     },
-    /// A text the key can't hold.
-    #[error("{origin}: {key} = {value:?} is refused: {reason}")]
+    /// The value is invalid for this key.
+    #[error("{origin}: {key} = {value:?} is invalid: {reason}")]
     Refused { origin: Origin, key: String, value: String, reason: String },
-    /// The table of keys and the settings built from it disagree; a defect of the program.
-    #[error("the configuration can't be put together: {message}")]
+    /// The schema does not match the settings structs. This is a bug.
+    #[error("internal error while building the configuration: {message}")]
     Assembly { message: String },
 }
 

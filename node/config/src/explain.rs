@@ -1,16 +1,17 @@
-//! Writing configuration files: the explained one with all defaults, and short ones for generated nodes.
+//! Generates configuration files: either a full reference with all defaults, or a minimal file for a new node.
 
 use std::fmt::Write as _;
 
 use super::error::{ConfigError, Origin};
 use super::schema::{self, KEYS, SECTIONS, Value};
 
-/// The whole configuration file, every key with its meaning, range, unit and default. It is itself a valid file.
+/// Returns a valid configuration file that documents every key with its meaning, range, unit and default.
 #[must_use]
 pub fn explain() -> String {
     let mut text = String::from(
-        "# Configuration of a mesh30k node. Every key is optional and shown with its default.\n\
-         # MESH30K_<SECTION>_<KEY> in the environment overrides a key (lists by commas), a flag overrides both.\n",
+        "# Configuration of a mesh30k node. Every key is optional and is shown with its default.\n# The \
+         environment variable MESH30K_<SECTION>_<KEY> overrides a key (lists are comma-separated). A flag \
+         overrides both.\n",
     );
     for (section, about) in SECTIONS {
         let _ = write!(text, "\n# {about}\n[{section}]\n");
@@ -23,10 +24,10 @@ pub fn explain() -> String {
     text
 }
 
-/// A short file with just these keys (`section.key`), checked as if it were read.
+/// Returns a configuration file with only the given keys (`section.key`), after validating them.
 ///
 /// # Errors
-/// [`ConfigError`] for an unknown key or a refused value.
+/// [`ConfigError`] for an unknown key or an invalid value.
 pub fn compose(settings: &[(&str, Value)]) -> Result<String, ConfigError> {
     let origin = Origin::Flag("compose".to_owned());
     let mut table = toml::Table::new();

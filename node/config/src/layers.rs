@@ -1,4 +1,4 @@
-//! Defaults, file, variables and flags, each over the one before.
+//! Layered configuration: defaults, file, environment variables and flags, in increasing precedence.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,28 +9,28 @@ use super::error::{ConfigError, Origin};
 use super::schema::{self, KEYS, SECTIONS, Value};
 use super::settings::{Config, NodeSettings};
 
-/// Largest configuration file, bytes.
+/// Maximum size of a configuration file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// How variables that set a key begin; the section follows.
+/// Prefix of configuration environment variables. The section name follows it.
 const PREFIX: &str = "MESH30K_";
 
-/// A configuration being put together.
+/// A configuration builder. Each layer overrides the ones added before it.
 #[derive(Debug, Clone, Default)]
 pub struct Layers {
     values: BTreeMap<&'static str, (Value, Origin)>,
 }
 
 impl Layers {
-    /// Only the defaults.
+    /// Creates a builder with only the defaults.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a file.
+    /// Adds a configuration file.
     ///
     /// # Errors
-    /// [`ConfigError`] when it can't be read, is no TOML, or holds a key or value that is refused.
+    /// [`ConfigError`] if the file cannot be read, is not valid TOML, or contains an unknown key or an invalid value.
     pub fn file(self, path: &Path) -> Result<Self, ConfigError> {
         let read = |source| ConfigError::Read { path: path.to_owned(), source };
         let mut text = String::new();
@@ -42,10 +42,10 @@ impl Layers {
         self.text(path, &text)
     }
 
-    /// Adds the text of a file; `path` is for messages.
+    /// Adds the contents of a configuration file. `path` is used only in error messages.
     ///
     /// # Errors
-    /// As [`Self::file`].
+    /// As for [`Self::file`].
     pub fn text(mut self, path: &Path, text: &str) -> Result<Self, ConfigError> {
         let origin = Origin::File(path.to_owned());
         let table: toml::Table = text.parse().map_err(|error: toml::de::Error| ConfigError::Syntax {
@@ -65,10 +65,11 @@ impl Layers {
         Ok(self)
     }
 
-    /// Adds variables: of those given, `MESH30K_<SECTION>_<KEY>` for a section there is. Others are not ours to judge.
+    /// Adds environment variables of the form `MESH30K_<SECTION>_<KEY>`. Variables that name no known section are
+    /// ignored.
     ///
     /// # Errors
-    /// [`ConfigError`] for an unknown key of a known section, or a refused value.
+    /// [`ConfigError`] for an unknown key in a known section, or an invalid value.
     pub fn variables(mut self, all: impl IntoIterator<Item = (String, String)>) -> Result<Self, ConfigError> {
         for (variable, text) in all {
             let Some(name) = variable_key(&variable) else { continue };
@@ -79,10 +80,10 @@ impl Layers {
         Ok(self)
     }
 
-    /// Sets one key as a flag does.
+    /// Sets the key `name` from the command-line flag `flag`.
     ///
     /// # Errors
-    /// [`ConfigError`] for an unknown key or a refused value.
+    /// [`ConfigError`] for an unknown key or an invalid value.
     pub fn flag(mut self, flag: &str, name: &str, text: &str) -> Result<Self, ConfigError> {
         let origin = Origin::Flag(flag.to_owned());
         let key = schema::find(name).ok_or_else(|| schema::unknown(&origin, name))?;
@@ -90,25 +91,26 @@ impl Layers {
         Ok(self)
     }
 
-    /// The text of a file with every key that is set.
+    /// Returns a configuration file with all explicitly set keys.
     ///
     /// # Errors
-    /// As [`crate::compose`].
+    /// As for [`crate::compose`].
     pub fn to_text(&self) -> Result<String, ConfigError> {
         let settings: Vec<_> = self.values.iter().map(|(name, (value, _))| (*name, value.clone())).collect();
         crate::compose(&settings)
     }
 
-    /// Where a key's value comes from.
+    /// Returns the source of a key's value.
     #[must_use]
     pub fn origin(&self, name: &str) -> Origin {
         self.values.get(name).map_or(Origin::Default, |(_, origin)| origin.clone())
     }
 
-    /// Puts the configuration together.
+    /// Builds the configuration.
     ///
     /// # Errors
-    /// [`ConfigError::Assembly`] only if table and settings disagree, which a test rules out.
+    /// [`ConfigError::Refused`] if the two disk thresholds contradict each other. [`ConfigError::Assembly`] if the
+    /// schema does not match the settings structs; a test guards against this.
     pub fn finish(self) -> Result<Config, ConfigError> {
         let mut table = toml::Table::new();
         for key in KEYS {
@@ -129,31 +131,29 @@ impl Layers {
         Ok(config)
     }
 
-    /// Two keys that only make sense together.
+    /// Checks that the disk threshold for resuming writes is above the read-only threshold.
     fn check_disk(&self, node: &NodeSettings) -> Result<(), ConfigError> {
         let (lower, upper) = (node.disk_read_only_mib, node.disk_resume_mib);
         if upper > lower {
             return Ok(());
         }
-        // Named is the one that somebody set.
+        // Report the error against the key that the user set.
         let key = ["node.disk_resume_mib", "node.disk_read_only_mib"]
             .into_iter()
             .find(|key| self.origin(key) != Origin::Default)
             .unwrap_or("node.disk_resume_mib");
         let value = if key == "node.disk_resume_mib" { upper } else { lower };
-        let reason = format!(
-            "a node that stops writing below node.disk_read_only_mib = {lower} MiB can only go on above that, not at \
-             node.disk_resume_mib = {upper} MiB"
-        );
+        let reason =
+            format!("node.disk_resume_mib ({upper} MiB) must be greater than node.disk_read_only_mib ({lower} MiB)");
         Err(ConfigError::Refused { origin: self.origin(key), key: key.to_owned(), value: value.to_string(), reason })
     }
 }
 
-/// A default as the table writes it.
+/// Parses a default value from the schema.
 pub(super) fn default_of(text: &str) -> Result<toml::Value, ConfigError> {
     let parsed: Result<toml::Table, _> = format!("value = {text}").parse();
     let value = parsed.ok().and_then(|mut table| table.remove("value"));
-    value.ok_or_else(|| ConfigError::Assembly { message: format!("default {text} is not TOML") })
+    value.ok_or_else(|| ConfigError::Assembly { message: format!("default {text} is not valid TOML") })
 }
 
 fn is_section(name: &str) -> bool {
@@ -161,14 +161,15 @@ fn is_section(name: &str) -> bool {
 }
 
 fn unknown_section(origin: &Origin, name: &str) -> ConfigError {
-    // A key written outside its section is the likelier slip, then a misspelt section.
+    // First check for a key written outside its section, which is the likeliest mistake. Then check for a misspelt
+    // section name.
     let whole = KEYS.iter().map(|key| key.name).find(|key| key.split_once('.').is_some_and(|(_, short)| short == name));
     let nearest =
         whole.map(str::to_owned).or_else(|| super::nearest(name, SECTIONS.iter().map(|(section, _)| *section)));
     ConfigError::UnknownKey { origin: origin.clone(), key: name.to_owned(), nearest }
 }
 
-/// `MESH30K_P2P_MAX_PEERS` -> `p2p.max_peers`.
+/// Maps a variable name to its key, e.g. `MESH30K_P2P_MAX_PEERS` to `p2p.max_peers`.
 fn variable_key(variable: &str) -> Option<String> {
     let rest = variable.strip_prefix(PREFIX)?.to_ascii_lowercase();
     let (section, name) = rest.split_once('_')?;

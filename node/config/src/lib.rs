@@ -1,7 +1,16 @@
-//! The node's settings: one TOML file, overridden by `MESH30K_<SECTION>_<KEY>` variables, then by flags.
+//! Node configuration, the data directory and the signed network file.
 //!
-//! One table (`schema.rs`) says of each key what it is called, what it may hold, what it is when nobody sets it and what it
-//! means; the explained file, the checks and the suggestions all come from it.
+//! Settings come from built-in defaults, one TOML file, `MESH30K_<SECTION>_<KEY>` environment variables and flags, in
+//! increasing precedence. [`Layers`] merges them into a [`Config`]. Each value is validated when it is added, so a
+//! [`ConfigError`] names the file, variable or flag that caused it.
+//!
+//! A single table in `schema.rs` defines each key's name, type, range, default and description. Validation, spelling
+//! suggestions and the output of [`explain()`] are all derived from it.
+//!
+//! The crate also provides:
+//! - [`datadir`]: the layout and lock of a node's data directory.
+//! - [`NetworkFile`]: a network's genesis and bootstrap addresses, signed by its operators.
+//! - [`running`]: discovery of the local testnet that is currently running.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod datadir;
@@ -10,6 +19,7 @@ mod explain;
 mod layers;
 mod listen;
 mod network_file;
+mod open;
 pub mod running;
 mod schema;
 mod settings;
@@ -19,6 +29,7 @@ pub use explain::{compose, explain};
 pub use layers::Layers;
 pub use listen::{ListenError, bind};
 pub use network_file::{BootstrapNode, NetworkDescription, NetworkFile, NetworkFileError};
+pub use open::GenesisFileError;
 pub use schema::Value;
 pub use settings::{
     AgentSettings, ApiSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings, NetworkSettings,
@@ -28,7 +39,7 @@ pub use settings::{
 #[cfg(test)]
 mod tests;
 
-/// The candidate most like `name`, if one is like enough to be a slip of the finger.
+/// Returns the candidate most similar to `name`, if it is close enough to be a typo.
 fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
     let allowed = (name.len() / 3).max(2);
     candidates

@@ -1,17 +1,18 @@
-//! Taking a port, with a message that helps when it is taken.
+//! Binds TCP listeners, with errors that name the configuration key.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 
-/// A port that can't be listened at.
+/// An error from binding a port.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// Somebody else has it.
-    #[error("{key} = {address}: port {} is already in use; stop what holds it or choose another port (0 takes a free one)",
+    /// The port is already in use.
+    #[error("{key} = {address}: port {} is already in use; stop the process that uses it, or choose another port (0 \
+         picks a free one)",
         address.port())]
     InUse { key: &'static str, address: SocketAddr },
-    /// The system refused for another reason.
-    #[error("{key} = {address}: can't listen there")]
+    /// Binding failed for another reason.
+    #[error("{key} = {address}: cannot listen on this address")]
     Refused {
         key: &'static str,
         address: SocketAddr,
@@ -20,7 +21,8 @@ pub enum ListenError {
     },
 }
 
-/// Listens at an address that configuration key `key` names; non-blocking, ready for `tokio::net::TcpListener::from_std`.
+/// Binds the address set by configuration key `key`. The listener is non-blocking, as
+/// `tokio::net::TcpListener::from_std` requires.
 ///
 /// # Errors
 /// [`ListenError::InUse`] or [`ListenError::Refused`].

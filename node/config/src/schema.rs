@@ -1,64 +1,64 @@
-//! The table of all keys, and what each may hold.
+//! The configuration schema: a table of all keys, and validation of their values.
 
 use std::net::SocketAddr;
 
-use mesh30k_execution::HostFunction;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::types::Region;
+use mesh30k_sandbox::HostFunction;
 
 use super::error::{ConfigError, Origin};
 use super::settings::ClassShares;
 
-/// Longest text value, bytes.
+/// Maximum length of a string value, in bytes.
 const MAX_TEXT_BYTES: usize = 4_096;
-/// Longest list.
+/// Maximum number of entries in a list.
 const MAX_LIST: usize = 64;
 
-/// A value of a key.
+/// A configuration value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     /// `true` or `false`.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
     Text(String),
-    /// A list of texts.
+    /// A list of strings.
     List(Vec<String>),
 }
 
-/// What a key may hold.
+/// The type and constraints of a key.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Kind {
     Bool,
-    /// Bounds included.
+    /// An integer with inclusive bounds.
     Integer(i64, i64),
-    /// Any text; empty means "not set".
+    /// Any string. Empty means "not set".
     Text,
     Choice(&'static [&'static str]),
-    /// Two capital letters.
+    /// A country code of two capital letters.
     Region,
     /// `127.0.0.1:PORT` or `[::1]:PORT`.
     Loopback,
-    /// libp2p addresses.
+    /// A list of libp2p multiaddresses.
     Addresses,
-    /// Shares of agent classes.
+    /// Relative shares of the agent classes.
     Shares,
-    /// Names of host functions.
+    /// A list of WebAssembly host function names.
     Grants,
-    /// A path or an `http://` address; empty means "not set".
+    /// A path or an `http://` URL. Empty means "not set".
     GridSource,
-    /// As a network file has it; empty means "not set".
+    /// A trusted checkpoint in the network file's format. Empty means "not set".
     Checkpoint,
 }
 
 #[derive(Debug)]
 pub(super) struct Key {
-    /// `section.key`.
+    /// Full name, as `section.key`.
     pub(super) name: &'static str,
     pub(super) kind: Kind,
-    /// As written in TOML.
+    /// Default value, in TOML syntax.
     pub(super) default: &'static str,
-    /// Unit of a number, else empty.
+    /// Unit of a numeric value, or empty.
     pub(super) unit: &'static str,
     pub(super) doc: &'static str,
 }
@@ -67,218 +67,242 @@ const fn key(name: &'static str, kind: Kind, default: &'static str, unit: &'stat
     Key { name, kind, default, unit, doc }
 }
 
-/// All sections, with what they are about.
+/// All sections with their descriptions.
 pub(super) const SECTIONS: [(&str, &str); 10] = [
-    ("network", "Which mesh to join; usually set by `mesh30k join`."),
-    ("node", "This machine."),
-    ("p2p", "Links to other nodes."),
-    ("api", "The HTTP API and metrics, for this machine only."),
-    ("agents", "The agents this node hosts: wasm workers, unless agents.replay is set."),
-    ("tasks", "What a task may use of this machine, at most."),
-    (
-        "carbon",
-        "A source of this machine's own grid intensity; without one, or when it fails, the ledger's figure is used.",
-    ),
-    ("ledger", "The ledger's database. Whether this node is a validator is said by the genesis, not here."),
-    ("harness", "For local tests only."),
-    ("log", "What is written, and how."),
+    ("network", "The network to join; usually set by `mesh30k join`."),
+    ("node", "Storage and location of this node."),
+    ("p2p", "Peer-to-peer networking."),
+    ("api", "The HTTP API and metrics, served on loopback only."),
+    ("agents", "Agents hosted by this node. They are WebAssembly workers unless agents.replay is set."),
+    ("tasks", "Resource limits for tasks."),
+    ("carbon", "A source for the local grid's carbon intensity. If it is unset or fails, the ledger's value is used."),
+    ("ledger", "The ledger's database. Validators are set by the genesis and by governance, not here."),
+    ("harness", "Test harness support, for local tests only."),
+    ("log", "Logging."),
 ];
 
 /// All keys, grouped by section.
 pub(super) const KEYS: &[Key] = &[
-    key("network.genesis", Kind::Text, r#""""#, "", "Path of the genesis file (JSON); empty: from the network file."),
-    key("network.bootstrap", Kind::Addresses, "[]", "", "Addresses of nodes to meet first, with /p2p/PEER at the end."),
+    key(
+        "network.genesis",
+        Kind::Text,
+        r#""""#,
+        "",
+        "Path of the genesis file (JSON). If empty, the genesis comes from the network file.",
+    ),
+    key(
+        "network.bootstrap",
+        Kind::Addresses,
+        "[]",
+        "",
+        "Multiaddresses of the bootstrap nodes, each ending in /p2p/PEER.",
+    ),
     key(
         "network.checkpoint",
         Kind::Checkpoint,
         r#""""#,
         "",
-        "A block that the chain must have, from the network file; empty: none.",
+        "Trusted checkpoint from the network file: a block that the chain must contain. Empty for none.",
     ),
-    key("network.ends_ms", Kind::Integer(0, i64::MAX), "0", "ms", "Its end in Unix time, from its file; 0: none."),
+    key(
+        "network.ends_ms",
+        Kind::Integer(0, i64::MAX),
+        "0",
+        "ms",
+        "Unix time at which the network shuts down, from the network file; 0 for never.",
+    ),
     key(
         "node.data_dir",
         Kind::Text,
         r#""""#,
         "",
-        "Folder of this node; empty: $XDG_DATA_HOME/mesh30k/CHAIN. Never shared by two nodes.",
+        "Data directory, which must not be shared with another node. If empty, $XDG_DATA_HOME/mesh30k/CHAIN.",
     ),
     key(
         "node.region",
         Kind::Region,
         r#""US""#,
         "",
-        "Country of this machine (ISO 3166 alpha-2), for the carbon intensity of its power.",
+        "Country of this machine (ISO 3166 alpha-2), used for the carbon intensity of its electricity.",
     ),
     key(
         "node.disk_read_only_mib",
         Kind::Integer(1, 1_048_576),
         "256",
         "MiB",
-        "With less room on the disk of the data folder this node writes nothing new: it takes no transactions and votes for nothing.",
+        "Free disk space below which the node becomes read-only: it accepts no transactions and stops voting.",
     ),
     key(
         "node.disk_resume_mib",
         Kind::Integer(2, 1_048_576),
         "384",
         "MiB",
-        "With this much room it goes on by itself; above node.disk_read_only_mib.",
+        "Free disk space at which a read-only node resumes writing. Must exceed node.disk_read_only_mib.",
     ),
     key(
         "p2p.listen",
         Kind::Addresses,
         r#"["/ip4/0.0.0.0/tcp/7430"]"#,
         "",
-        "Addresses to listen at; tcp/0 takes a free port.",
+        "Multiaddresses to listen on; tcp/0 picks a free port.",
     ),
     key(
         "p2p.announce",
         Kind::Addresses,
         "[]",
         "",
-        "Addresses others reach this node at, where that is a name or another port than it listens at.",
+        "Public multiaddresses to advertise, if peers reach this node through a DNS name or a different port.",
     ),
-    key("p2p.port_mapping", Kind::Bool, "true", "", "Ask the router to forward the port when nobody gets in."),
-    key("p2p.relay", Kind::Bool, "false", "", "Carry connections between nodes behind routers; for bootstrap nodes."),
-    key("p2p.max_peers", Kind::Integer(1, 1_000), "64", "peers", "Connected peers, at most."),
+    key(
+        "p2p.port_mapping",
+        Kind::Bool,
+        "true",
+        "",
+        "Ask the router to forward the port if the node is not reachable from outside.",
+    ),
+    key(
+        "p2p.relay",
+        Kind::Bool,
+        "false",
+        "",
+        "Relay connections between nodes behind NAT; intended for bootstrap nodes.",
+    ),
+    key("p2p.max_peers", Kind::Integer(1, 1_000), "64", "peers", "Maximum number of connected peers."),
     key(
         "p2p.max_pending_dials",
         Kind::Integer(1, 1_000),
         "16",
         "dials",
-        "Connections being made at the same time, at most.",
+        "Maximum number of concurrent outbound connection attempts.",
     ),
     key(
         "api.listen",
         Kind::Loopback,
         r#""127.0.0.1:7400""#,
         "",
-        "Where the API listens; loopback only; port 0 takes a free one.",
+        "Address of the HTTP API. Must be a loopback address; port 0 picks a free port.",
     ),
-    key("agents.count", Kind::Integer(0, 3_000), "2", "agents", "How many agents this node hosts."),
+    key("agents.count", Kind::Integer(0, 3_000), "2", "agents", "Number of agents to host."),
     key(
         "agents.classes",
         Kind::Shares,
         r#""A=10,B=8,C=5,D=2,E=3,F=2""#,
         "",
-        "Shares of the classes A edge, B serverless, C persistent, D gpu, E local, F human.",
+        "Relative shares of the agent classes: A edge, B serverless, C persistent, D GPU, E local, F human.",
     ),
     key(
         "agents.seed",
         Kind::Integer(0, i64::MAX),
         "1",
         "",
-        "Chooses delays, clock offsets and processing times; the same seed, the same agents.",
+        "Random seed for simulated delays, clock offsets and processing times; the same seed gives the same agents.",
     ),
     key(
         "agents.replay",
         Kind::Bool,
         "false",
         "",
-        "For local testnets: imitate agents by agents.classes and agents.seed, behind replayed delays.",
+        "Simulate agents with replayed delays, using agents.classes and agents.seed; for local testnets.",
     ),
-    key("tasks.enabled", Kind::Bool, "true", "", "Run tasks of others in the sandbox."),
+    key("tasks.enabled", Kind::Bool, "true", "", "Run other users' tasks in the sandbox."),
     key(
         "tasks.parallel",
         Kind::Integer(1, 64),
         "2",
         "tasks",
-        "Tasks that run at the same time; sixteen times as many may wait.",
+        "Maximum number of concurrent tasks. The queue holds 16 times as many.",
     ),
-    key("tasks.memory_mib", Kind::Integer(1, 1_024), "16", "MiB", "Memory of one task."),
-    key("tasks.wall_ms", Kind::Integer(10, 600_000), "10000", "ms", "Time of one task."),
+    key("tasks.memory_mib", Kind::Integer(1, 1_024), "16", "MiB", "Memory limit per task."),
+    key("tasks.wall_ms", Kind::Integer(10, 600_000), "10000", "ms", "Wall-clock time limit per task."),
     key(
         "tasks.fuel_millions",
         Kind::Integer(1, 1_000_000),
         "2000",
         "10^6 fuel",
-        "Fuel of one task, about one unit per instruction.",
+        "Fuel limit per task; one unit of fuel is about one instruction.",
     ),
-    key("tasks.output_kib", Kind::Integer(1, 65_536), "1024", "KiB", "Output of one task."),
+    key("tasks.output_kib", Kind::Integer(1, 65_536), "1024", "KiB", "Output size limit per task."),
     key(
         "tasks.grants",
         Kind::Grants,
         r#"["mesh30k.log", "mesh30k.input_len"]"#,
         "",
-        "Host functions a task may be granted.",
+        "WebAssembly host functions that a task may be allowed to call.",
     ),
     key(
         "carbon.source",
         Kind::GridSource,
         r#""""#,
         "",
-        "File or http:// address in the Electricity Maps format; empty: none.",
+        "Path or http:// URL of intensity data in the Electricity Maps format. Empty for none.",
     ),
     key(
         "carbon.zone",
         Kind::Text,
         r#""""#,
         "",
-        "Zone the source must be about, such as US-CAL-CISO; empty: node.region.",
+        "Grid zone that the source must report on, such as US-CAL-CISO. If empty, node.region.",
     ),
-    key("carbon.refresh_s", Kind::Integer(5, 86_400), "300", "s", "Seconds between readings of the source."),
+    key("carbon.refresh_s", Kind::Integer(5, 86_400), "300", "s", "Polling interval of the source."),
     key(
         "carbon.fresh_s",
         Kind::Integer(60, 86_400),
         "7200",
         "s",
-        "How old a figure may be; older ones fall back to the ledger's.",
+        "Maximum age of a reading. After that, the ledger's value is used.",
     ),
     key(
         "carbon.report",
         Kind::Bool,
         "true",
         "",
-        "Report the source's figures to the ledger while the node's account is an oracle; without the office nothing is reported.",
+        "Report the source's readings to the ledger. Has no effect unless the node's account is an oracle.",
     ),
     key(
         "ledger.block_cache_mib",
         Kind::Integer(1, 4_096),
         "8",
         "MiB",
-        "Database cache shared by everything in this process; half as much again keeps records of the ledger.",
+        "Size of the database block cache, shared by the whole process. The ledger's record cache uses an \
+         additional half of this.",
     ),
-    key(
-        "ledger.memtable_mib",
-        Kind::Integer(1, 256),
-        "4",
-        "MiB",
-        "Writes kept in memory per table before they go to a file.",
-    ),
+    key("ledger.memtable_mib", Kind::Integer(1, 256), "4", "MiB", "Size of the write buffer for each table."),
     key(
         "ledger.snapshot_after_blocks",
         Kind::Integer(4, 1_000_000),
         "256",
         "",
-        "A node this many blocks behind begins with a certified snapshot, without the history; others are served one a quarter as old.",
+        "A node that is this many blocks behind syncs from a certified snapshot and skips the history. \
+         Snapshots that this node serves are at most a quarter of this many blocks old.",
     ),
     key(
         "ledger.protocol_version_max",
         Kind::Integer(0, 65_535),
         "0",
         "",
-        "Plays an older program, which knows no later protocol version than this, to rehearse an upgrade; 0 for all that this one knows.",
+        "Highest protocol version to support, for rehearsing an upgrade; 0 for no limit.",
     ),
     key(
         "harness.enabled",
         Kind::Bool,
         "false",
         "",
-        "Shows true release times, which no node may know, to a test harness on this machine.",
+        "Expose the true times at which agents release their results to a local test harness. The node itself \
+         must never use these times.",
     ),
     key(
         "log.level",
         Kind::Choice(&["error", "warn", "info", "debug", "trace"]),
         r#""info""#,
         "",
-        "Least important level written; RUST_LOG overrides it.",
+        "Minimum log level; RUST_LOG overrides it.",
     ),
     key(
         "log.format",
         Kind::Choice(&["auto", "human", "json"]),
         r#""auto""#,
         "",
-        "auto: for people on a terminal, JSON otherwise.",
+        "Log format; auto is human-readable on a terminal and JSON otherwise.",
     ),
 ];
 
@@ -286,37 +310,37 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
-/// The refusal of a key nobody knows.
+/// Builds the error for an unknown key, with a spelling suggestion.
 pub(super) fn unknown(origin: &Origin, name: &str) -> ConfigError {
     let nearest = super::nearest(name, KEYS.iter().map(|key| key.name));
     ConfigError::UnknownKey { origin: origin.clone(), key: name.to_owned(), nearest }
 }
 
 impl Key {
-    /// Section and name within it.
+    /// Returns the section and the name within it.
     pub(super) fn split(&self) -> (&'static str, &'static str) {
         self.name.split_once('.').unwrap_or(("", self.name))
     }
 
-    /// What the key holds, in words.
+    /// Describes the valid values.
     pub(super) fn expects(&self) -> String {
         match self.kind {
             Kind::Bool => "true or false".to_owned(),
-            Kind::Integer(min, max) if max == i64::MAX => format!("a whole number from {min}"),
+            Kind::Integer(min, max) if max == i64::MAX => format!("a whole number of at least {min}"),
             Kind::Integer(min, max) => format!("a whole number from {min} to {max}"),
-            Kind::Text => "a text".to_owned(),
+            Kind::Text => "a string".to_owned(),
             Kind::Choice(choices) => format!("one of {}", choices.join(", ")),
-            Kind::Region => "the two capital letters of a country".to_owned(),
+            Kind::Region => "a country code of two capital letters".to_owned(),
             Kind::Loopback => "a loopback address with a port".to_owned(),
             Kind::Addresses => "a list of addresses like /ip4/192.0.2.1/tcp/7430".to_owned(),
             Kind::Shares => "shares like A=10,B=8,C=5".to_owned(),
             Kind::Checkpoint => "HEIGHT:BLOCK:EPOCH:VALIDATORS".to_owned(),
             Kind::Grants => "a list of host functions".to_owned(),
-            Kind::GridSource => "a path or an http:// address".to_owned(),
+            Kind::GridSource => "a path or an http:// URL".to_owned(),
         }
     }
 
-    /// Takes a value of a TOML file.
+    /// Converts and validates a value from a TOML file.
     pub(super) fn take_toml(&self, origin: &Origin, value: &toml::Value) -> Result<Value, ConfigError> {
         let taken = match value {
             toml::Value::Boolean(value) => Value::Bool(*value),
@@ -324,14 +348,14 @@ impl Key {
             toml::Value::String(text) => Value::Text(text.clone()),
             toml::Value::Array(items) => {
                 let texts: Option<Vec<_>> = items.iter().map(|item| item.as_str().map(str::to_owned)).collect();
-                Value::List(texts.ok_or_else(|| self.wrong_type(origin, "a list of other things than texts"))?)
+                Value::List(texts.ok_or_else(|| self.wrong_type(origin, "a list with non-string entries"))?)
             }
             other => return Err(self.wrong_type(origin, &format!("a {}", other.type_str()))),
         };
         self.check(origin, taken)
     }
 
-    /// Takes the text of a variable or flag; lists are separated by commas.
+    /// Parses and validates a value from a variable or flag. Lists are comma-separated.
     pub(super) fn take_text(&self, origin: &Origin, text: &str) -> Result<Value, ConfigError> {
         let given = || format!("{text:?}");
         let taken = match self.kind {
@@ -345,7 +369,7 @@ impl Key {
         self.check(origin, taken)
     }
 
-    /// Passes a value on if the key may hold it.
+    /// Returns `value` if it is valid for this key.
     pub(super) fn check(&self, origin: &Origin, value: Value) -> Result<Value, ConfigError> {
         match (self.kind, &value) {
             (Kind::Bool, Value::Bool(_)) => {}
@@ -364,7 +388,7 @@ impl Key {
             }
             (Kind::Addresses | Kind::Grants, Value::List(items)) => {
                 if items.len() > MAX_LIST {
-                    let reason = format!("a list has at most {MAX_LIST} entries");
+                    let reason = format!("a list can have at most {MAX_LIST} entries");
                     return Err(self.refused(origin, &items.len().to_string(), reason));
                 }
                 for item in items {
@@ -382,10 +406,10 @@ impl Key {
         Ok(value)
     }
 
-    /// Why a text can't be the value, or an entry of it.
+    /// Validates a string value or list entry, and returns the reason if it is invalid.
     fn check_text(&self, text: &str) -> Result<(), String> {
         if text.len() > MAX_TEXT_BYTES {
-            return Err(format!("a text has at most {MAX_TEXT_BYTES} bytes"));
+            return Err(format!("a string can have at most {MAX_TEXT_BYTES} bytes"));
         }
         match self.kind {
             Kind::Choice(choices) if !choices.contains(&text) => {
@@ -399,7 +423,7 @@ impl Key {
             Kind::Region => text.parse::<Region>().map(|_| ()).map_err(|error| error.to_string()),
             Kind::Loopback => check_loopback(text),
             Kind::GridSource if text.contains("://") && !text.starts_with("http://") => Err(
-                "it must be a path or an http:// address; for https, let a timer fetch the file (see docs/carbon.md)"
+                "it must be a path or an http:// URL; for https, download the file periodically (see docs/guides/carbon.md)"
                     .to_owned(),
             ),
             Kind::Checkpoint if !text.is_empty() => {
@@ -430,14 +454,14 @@ impl Key {
 impl Value {
     fn describe(&self) -> &'static str {
         match self {
-            Self::Bool(_) => "true or false",
+            Self::Bool(_) => "a boolean",
             Self::Integer(_) => "a number",
-            Self::Text(_) => "a text",
+            Self::Text(_) => "a string",
             Self::List(_) => "a list",
         }
     }
 
-    /// As written in TOML.
+    /// Converts to a TOML value.
     pub(super) fn to_toml(&self) -> toml::Value {
         match self {
             Self::Bool(value) => toml::Value::Boolean(*value),
@@ -454,12 +478,12 @@ fn check_loopback(text: &str) -> Result<(), String> {
     if address.ip().is_loopback() {
         return Ok(());
     }
-    Err("the API has neither token nor TLS yet and acts with this node's rights, so it listens on loopback only \
-         (127.0.0.1 or [::1]); to reach it from elsewhere, forward the port over ssh"
+    Err("the API has no TLS, is not fully authenticated and acts with this node's privileges, so it listens on \
+         loopback only (127.0.0.1 or [::1]); for remote access, forward the port over SSH"
         .to_owned())
 }
 
-/// A first look at a multiaddress; the network layer parses it in full.
+/// Checks the basic shape of a multiaddress. The network layer parses it fully.
 fn check_address(text: &str) -> Result<(), String> {
     let mut parts = text.split('/');
     let begins = parts.next() == Some("");

@@ -1,4 +1,4 @@
-//! The settings as the node uses them.
+//! Typed configuration, with one struct per section.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,81 +9,80 @@ use mesh30k_consensus::storage::RocksMemory;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::types::{AgentClass, TimeMs};
+use mesh30k_runtime::disk::DiskLimits;
 use mesh30k_runtime::telemetry::LogSettings;
+use mesh30k_sandbox::{HostFunction, Limits};
 use serde::{Deserialize, Serialize};
 
-use mesh30k_execution::{HostFunction, Limits};
-use mesh30k_runtime::disk::DiskLimits;
-
-/// All settings of a node. Made by [`super::Layers::finish`]; `Default` is the table's defaults where nothing is set.
+/// A node's complete configuration, built by [`super::Layers::finish`]. Unset keys have their default values.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Which mesh.
+    /// The network to join.
     pub network: NetworkSettings,
-    /// This machine.
+    /// Storage and location of this node.
     pub node: NodeSettings,
-    /// Links.
+    /// Peer-to-peer networking.
     pub p2p: P2pSettings,
     /// HTTP API.
     pub api: ApiSettings,
     /// Hosted agents.
     pub agents: AgentSettings,
-    /// Bounds of tasks.
+    /// Resource limits for tasks.
     pub tasks: TaskSettings,
-    /// Grid intensity.
+    /// Source of the grid's carbon intensity.
     pub carbon: CarbonSettings,
-    /// Database.
+    /// The ledger's database.
     pub ledger: LedgerSettings,
     /// Test harness.
     pub harness: HarnessSettings,
     pub log: LogSettings,
 }
 
-/// Section `network`.
+/// The `network` section: the network to join.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkSettings {
-    /// Path of the genesis file; empty if the network file says it.
+    /// Path of the genesis file. Empty if the genesis comes from the network file.
     pub genesis: PathBuf,
-    /// Nodes to meet first, as multiaddresses.
+    /// Multiaddresses of the bootstrap nodes.
     pub bootstrap: Vec<String>,
-    /// Empty if none is known.
+    /// The trusted checkpoint as text, or empty.
     checkpoint: String,
-    /// 0 if it has no end.
+    /// Time at which the network shuts down, in Unix milliseconds, or 0 for never.
     ends_ms: u64,
 }
 
 impl NetworkSettings {
-    /// A block that the chain must have; its text was checked when it was set.
+    /// Returns the trusted checkpoint, if set. The node accepts only a chain that contains this block.
     #[must_use]
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         self.checkpoint.parse().ok()
     }
 
-    /// When the operators give the network up.
+    /// Returns the time at which the network shuts down, if any.
     #[must_use]
     pub fn ends(&self) -> Option<TimeMs> {
         (self.ends_ms > 0).then_some(TimeMs(self.ends_ms))
     }
 }
 
-/// Section `node`.
+/// The `node` section: storage and location.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSettings {
-    /// The node's folder; empty for [`crate::datadir::default_path`].
+    /// The data directory. If empty, [`crate::datadir::default_path`] is used.
     pub data_dir: PathBuf,
-    /// Country, ISO 3166 alpha-2.
+    /// Country code (ISO 3166 alpha-2).
     pub region: String,
-    /// Free room below which nothing new is written, MiB.
+    /// Free disk space below which the node becomes read-only, in MiB.
     pub disk_read_only_mib: u64,
-    /// Free room from which on it is again, MiB.
+    /// Free disk space at which writing resumes, in MiB.
     pub disk_resume_mib: u64,
 }
 
 impl NodeSettings {
-    /// How much room on the disk is too little.
+    /// Returns the free space thresholds in bytes.
     #[must_use]
     pub const fn disk_limits(&self) -> DiskLimits {
         DiskLimits {
@@ -93,25 +92,25 @@ impl NodeSettings {
     }
 }
 
-/// Section `p2p`.
+/// The `p2p` section: peer-to-peer networking.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct P2pSettings {
-    /// Multiaddresses to listen at.
+    /// Multiaddresses to listen on.
     pub listen: Vec<String>,
-    /// Multiaddresses others reach this node at.
+    /// Public multiaddresses to advertise.
     pub announce: Vec<String>,
-    /// Whether it asks its router to forward a port.
+    /// Whether to ask the router to forward a port.
     pub port_mapping: bool,
-    /// Whether it relays for nodes behind routers.
+    /// Whether to relay connections for nodes behind NAT.
     pub relay: bool,
-    /// Connected peers, at most.
+    /// Maximum number of connected peers.
     pub max_peers: u32,
-    /// Connections being made, at most.
+    /// Maximum number of concurrent outbound connection attempts.
     pub max_pending_dials: u32,
 }
 
-/// Section `api`.
+/// The `api` section: the HTTP API.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApiSettings {
@@ -119,39 +118,39 @@ pub struct ApiSettings {
     pub listen: SocketAddr,
 }
 
-/// Section `agents`.
+/// The `agents` section: agents hosted by this node.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct AgentSettings {
     pub count: u32,
     pub classes: ClassShares,
-    /// Seed of everything random about them.
+    /// Random seed for simulated agents.
     pub seed: u64,
-    /// Whether they are imitations, behind replayed delays.
+    /// Whether agents are simulated with replayed delays.
     pub replay: bool,
 }
 
-/// Section `tasks`.
+/// The `tasks` section: resource limits for tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct TaskSettings {
-    /// Whether tasks of others run here.
+    /// Whether to run other users' tasks.
     pub enabled: bool,
-    /// Tasks at a time.
+    /// Maximum number of concurrent tasks.
     pub parallel: usize,
-    /// Memory of one, MiB.
+    /// Memory limit per task, in MiB.
     pub memory_mib: u64,
-    /// Time of one, milliseconds.
+    /// Wall-clock time limit per task, in milliseconds.
     pub wall_ms: u64,
     pub fuel_millions: u64,
-    /// Output of one, KiB.
+    /// Output size limit per task, in KiB.
     pub output_kib: u64,
-    /// Names of grantable host functions.
+    /// Allowlist of the WebAssembly host functions that can be granted to tasks.
     pub grants: Vec<String>,
 }
 
 impl TaskSettings {
-    /// The bounds in the sandbox's units.
+    /// Returns the limits in the sandbox's units.
     #[must_use]
     pub fn ceiling(&self) -> Limits {
         Limits {
@@ -162,45 +161,45 @@ impl TaskSettings {
         }
     }
 
-    /// The grantable host functions; names were checked when the configuration was read.
+    /// Returns the allowed host functions. Their names were validated when the configuration was read.
     #[must_use]
     pub fn granted(&self) -> Vec<HostFunction> {
         self.grants.iter().filter_map(|name| name.parse().ok()).collect()
     }
 }
 
-/// Section `carbon`.
+/// The `carbon` section: the source of the grid's carbon intensity.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct CarbonSettings {
-    /// File or `http://` address; empty for none.
+    /// Path or `http://` URL of the source. Empty for none.
     pub source: String,
-    /// Zone it must be about; empty for the node's region.
+    /// Expected grid zone of the source's data. If empty, the node's region is used.
     pub zone: String,
-    /// Seconds between readings.
+    /// Polling interval, in seconds.
     pub refresh_s: u64,
-    /// Seconds a figure counts.
+    /// Maximum age of a reading, in seconds.
     pub fresh_s: u64,
-    /// Whether an oracle's node reports the source's figures.
+    /// Whether to report readings to the ledger if the node's account is an oracle.
     pub report: bool,
 }
 
-/// Section `ledger`.
+/// The `ledger` section: the database and syncing.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct LedgerSettings {
-    /// Cache of the database, MiB.
+    /// Size of the database block cache, in MiB.
     pub block_cache_mib: usize,
-    /// Write buffer per table, MiB.
+    /// Size of the write buffer per table, in MiB.
     pub memtable_mib: usize,
-    /// Blocks behind others from which on a snapshot is fetched instead.
+    /// Number of blocks that the node must be behind before it syncs from a snapshot instead of fetching blocks.
     pub snapshot_after_blocks: u64,
-    /// Plays a program that knows no later protocol version; 0 for none.
+    /// Highest protocol version to support, for rehearsing upgrades. 0 means no limit.
     pub protocol_version_max: u64,
 }
 
 impl LedgerSettings {
-    /// The newest protocol version that the node runs.
+    /// Returns the highest protocol version that the node supports.
     #[must_use]
     pub fn supported_version(&self) -> u64 {
         match self.protocol_version_max {
@@ -209,13 +208,13 @@ impl LedgerSettings {
         }
     }
 
-    /// Records of the state that stay in memory, in bytes: half of what the database caches.
+    /// Returns the size of the state record cache in bytes: half of the block cache.
     #[must_use]
     pub const fn records_bytes(&self) -> usize {
         self.block_cache_mib.saturating_mul(1 << 19)
     }
 
-    /// The memory of the database.
+    /// Returns the database's memory limits.
     #[must_use]
     pub const fn memory(&self) -> RocksMemory {
         RocksMemory {
@@ -225,11 +224,11 @@ impl LedgerSettings {
     }
 }
 
-/// Section `harness`.
+/// The `harness` section: support for local tests.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct HarnessSettings {
-    /// Whether the truth is shown to a local harness.
+    /// Whether to expose agents' ground-truth release times to a local test harness.
     pub enabled: bool,
 }
 
@@ -238,17 +237,17 @@ pub struct HarnessSettings {
 #[serde(try_from = "String", into = "String")]
 pub struct ClassShares([u32; 6]);
 
-/// Largest single share.
+/// Maximum value of one share.
 const MAX_SHARE: u32 = 1_000_000;
 
 impl ClassShares {
-    /// The shares of A to F.
+    /// Returns the shares of classes A to F.
     #[must_use]
     pub fn shares(&self) -> [u32; 6] {
         self.0
     }
 
-    /// How many of `count` agents are of each class: largest remainders, the earlier class first when they tie.
+    /// Divides `count` agents among the classes by the largest remainder method. Ties go to the earlier class.
     #[must_use]
     pub fn counts(&self, count: u32) -> [u32; 6] {
         let total: u64 = self.0.iter().copied().map(u64::from).sum::<u64>().max(1);

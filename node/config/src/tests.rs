@@ -1,4 +1,4 @@
-//! Good settings arrive, bad ones are refused with file, key and what to do.
+//! Tests that valid settings are applied, and that errors name the file, the key and the fix.
 
 use std::fs;
 use std::path::Path;
@@ -16,12 +16,12 @@ fn refusal(text: &str) -> String {
 }
 
 #[test]
-fn the_defaults_hold_together() {
+fn defaults_are_consistent() {
     let config = Layers::new().finish().unwrap();
     assert_eq!(config.api.listen, "127.0.0.1:7400".parse().unwrap());
     assert_eq!((config.agents.count, config.agents.classes.shares()), (2, [10, 8, 5, 2, 3, 2]));
-    assert_eq!(config.tasks.ceiling(), mesh30k_execution::Limits::default());
-    assert_eq!(config.tasks.granted(), mesh30k_execution::HostFunction::ALL);
+    assert_eq!(config.tasks.ceiling(), mesh30k_sandbox::Limits::default());
+    assert_eq!(config.tasks.granted(), mesh30k_sandbox::HostFunction::ALL);
     assert!(!config.harness.enabled);
     let room = config.node.disk_limits();
     assert_eq!((room.read_only_bytes, room.resume_bytes), (256 << 20, 384 << 20));
@@ -31,7 +31,7 @@ fn the_defaults_hold_together() {
 }
 
 #[test]
-fn the_explained_file_is_valid_and_changes_nothing() {
+fn explained_file_parses_to_defaults() {
     let text = explain();
     assert_eq!(from(&text).unwrap(), from("").unwrap());
     for key in schema::KEYS {
@@ -41,7 +41,7 @@ fn the_explained_file_is_valid_and_changes_nothing() {
 }
 
 #[test]
-fn every_default_passes_its_own_check() {
+fn every_default_is_valid() {
     for key in schema::KEYS {
         let value = layers::default_of(key.default).unwrap();
         key.take_toml(&Origin::Default, &value).unwrap();
@@ -49,7 +49,7 @@ fn every_default_passes_its_own_check() {
 }
 
 #[test]
-fn an_unknown_key_is_refused_with_file_and_suggestion() {
+fn unknown_key_error_names_file_and_suggestion() {
     assert_eq!(refusal("[agents]\ncuont = 3"), "node.toml: unknown key agents.cuont; did you mean agents.count?");
     assert_eq!(refusal("[p2p]\nmax_peer = 3"), "node.toml: unknown key p2p.max_peer; did you mean p2p.max_peers?");
     assert_eq!(refusal("[agent]\ncount = 3"), "node.toml: unknown key agent; did you mean agents?");
@@ -59,27 +59,33 @@ fn an_unknown_key_is_refused_with_file_and_suggestion() {
 }
 
 #[test]
-fn each_wrong_value_names_field_value_and_limit() {
+fn invalid_value_error_names_key_and_limit() {
     let cases = [
         ("[agents]\ncount = 3001", "agents.count = 3001 is out of range: 0 to 3000 (agents)"),
         ("[agents]\ncount = -1", "agents.count = -1 is out of range"),
-        ("[agents]\ncount = \"many\"", "agents.count must be a whole number from 0 to 3000, not a text"),
+        ("[agents]\ncount = \"many\"", "agents.count must be a whole number from 0 to 3000, not a string"),
         ("[agents]\ncount = 1.5", "agents.count must be a whole number from 0 to 3000, not a float"),
         ("[agents]\nreplay = 1", "agents.replay must be true or false, not a number"),
         ("[agents]\nclasses = \"A=1,G=2\"", "\"G=2\" is not CLASS=SHARE"),
         ("[agents]\nclasses = \"A=0\"", "at least one class"),
-        ("[node]\nregion = \"de\"", "two capital letters"),
+        ("[node]\nregion = \"de\"", "two-letter upper-case country code"),
         ("[node]\ndisk_resume_mib = 1048577", "2 to 1048576 (MiB)"),
         ("[node]\ndisk_read_only_mib = 0", "node.disk_read_only_mib = 0 is out of range: 1 to 1048576 (MiB)"),
-        ("[node]\ndisk_resume_mib = 256", "node.disk_resume_mib = \"256\" is refused: a node that stops writing below"),
-        ("[node]\ndisk_read_only_mib = 400", "node.disk_read_only_mib = \"400\" is refused: a node that stops writing"),
+        (
+            "[node]\ndisk_resume_mib = 256",
+            "node.disk_resume_mib = \"256\" is invalid: node.disk_resume_mib (256 MiB) must be greater",
+        ),
+        (
+            "[node]\ndisk_read_only_mib = 400",
+            "node.disk_read_only_mib = \"400\" is invalid: node.disk_resume_mib (384 MiB) must be greater",
+        ),
         ("[api]\nlisten = \"0.0.0.0:7400\"", "loopback only"),
         ("[api]\nlisten = \"localhost\"", "like 127.0.0.1:7400"),
         ("[p2p]\nlisten = [\"127.0.0.1:1\"]", "libp2p address"),
         ("[p2p]\nlisten = \"/ip4/0.0.0.0/tcp/0\"", "p2p.listen must be a list"),
-        ("[p2p]\nlisten = [1]", "a list of other things than texts"),
+        ("[p2p]\nlisten = [1]", "a list with non-string entries"),
         ("[log]\nlevel = \"inof\"", "did you mean info?"),
-        ("[carbon]\nsource = \"https://api.example.org/x\"", "a path or an http:// address"),
+        ("[carbon]\nsource = \"https://api.example.org/x\"", "a path or an http:// URL"),
         ("[carbon]\nfresh_s = 10", "60 to 86400 (s)"),
         ("[tasks]\ngrants = [\"fs.read\"]", "\"fs.read\" is not a host function"),
     ];
@@ -90,14 +96,14 @@ fn each_wrong_value_names_field_value_and_limit() {
 }
 
 #[test]
-fn what_is_not_toml_is_refused_with_its_line() {
+fn syntax_error_names_line() {
     let message = refusal("[agents]\ncount = \n");
-    assert!(message.contains("node.toml is not TOML") && message.contains("line 2"), "{message}");
+    assert!(message.contains("node.toml is not valid TOML") && message.contains("line 2"), "{message}");
     assert!(matches!(Layers::new().file(Path::new("/nowhere/x.toml")), Err(ConfigError::Read { .. })));
 }
 
 #[test]
-fn variables_override_the_file_and_flags_override_both() {
+fn variables_override_file_and_flags_override_both() {
     let file = "[agents]\ncount = 1\nseed = 1\n[p2p]\nlisten = []\n";
     let variables = [
         ("MESH30K_AGENTS_COUNT", "2"),
@@ -118,7 +124,7 @@ fn variables_override_the_file_and_flags_override_both() {
 }
 
 #[test]
-fn a_misspelt_variable_of_a_section_is_refused() {
+fn rejects_misspelt_variable_in_known_section() {
     let set = |name: &str, text: &str| {
         Layers::new().variables([(name.to_owned(), text.to_owned())]).map(|_| ()).unwrap_err().to_string()
     };
@@ -129,7 +135,7 @@ fn a_misspelt_variable_of_a_section_is_refused() {
 }
 
 #[test]
-fn composed_files_are_checked_and_read_back() {
+fn composed_files_are_validated_and_round_trip() {
     let settings = [
         ("api.listen", Value::Text("[::1]:0".to_owned())),
         ("harness.enabled", Value::Bool(true)),
@@ -146,7 +152,7 @@ fn composed_files_are_checked_and_read_back() {
 }
 
 #[test]
-fn shares_are_handed_out_to_the_last_agent() {
+fn class_counts_sum_to_agent_count() {
     let shares: ClassShares = "A=10,B=8,C=5,D=2,E=3,F=2".parse().unwrap();
     assert_eq!(shares.counts(75), [25, 20, 13, 5, 7, 5]);
     assert_eq!(shares.counts(30_000), [10_000, 8_000, 5_000, 2_000, 3_000, 2_000]);
@@ -157,7 +163,7 @@ fn shares_are_handed_out_to_the_last_agent() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn port_in_use_error_names_port() {
     let first = bind("api.listen", "127.0.0.1:0".parse().unwrap()).unwrap();
     let address = first.local_addr().unwrap();
     let error = bind("api.listen", address).unwrap_err();
@@ -167,7 +173,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
-fn files_of_windows_are_read() {
+fn reads_files_with_bom_and_crlf() {
     let home = tempfile::tempdir().unwrap();
     let config = home.path().join("node.toml");
     fs::write(&config, "\u{feff}[agents]\r\ncount = 7\r\n").unwrap();

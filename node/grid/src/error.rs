@@ -1,43 +1,43 @@
-//! Why a source is not believed.
+//! Errors of a carbon intensity source.
 
 use mesh30k_ledger::operation::MAX_INTENSITY_MG_PER_KWH;
 
 use super::format::MAX_DOCUMENT_BYTES;
 
-/// Why a source gave no figure that counts.
+/// The reason why a source has no usable reading.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GridError {
     /// The file cannot be read.
-    #[error("the file cannot be read: {0}")]
+    #[error("cannot read the file: {0}")]
     File(String),
-    /// Nobody answers, too late, or with an error.
-    #[error("the address gives no answer: {0}")]
+    /// The HTTP request failed, timed out or returned an error status.
+    #[error("HTTP request failed: {0}")]
     Http(String),
-    /// Too long to be what it should be.
-    #[error("it has more than {MAX_DOCUMENT_BYTES} bytes")]
+    /// The document exceeds the size limit.
+    #[error("the document is larger than {MAX_DOCUMENT_BYTES} bytes")]
     TooLarge,
-    /// Not the format.
-    #[error("it is not in the Electricity Maps format: {0}")]
+    /// The document is malformed.
+    #[error("the document is not in the Electricity Maps format: {0}")]
     Format(String),
-    /// About somewhere else.
-    #[error("it is about zone {found}, not {expected}")]
+    /// The document is for a different zone.
+    #[error("the document is for zone {found}, expected {expected}")]
     WrongZone { found: String, expected: String },
-    /// No figure at all.
-    #[error("it has no figure for now or before")]
-    NoFigure,
-    /// Below nothing.
+    /// The document has no current or past value.
+    #[error("the document has no current or past value")]
+    NoValue,
+    /// The intensity is negative.
     #[error("carbonIntensity {0} is negative")]
     Negative(String),
-    /// Above what any grid has.
-    #[error("carbonIntensity {0} g/kWh is above {max} g/kWh, which no grid has", max = MAX_INTENSITY_MG_PER_KWH / 1_000)]
-    Absurd(String),
-    /// No time.
-    #[error("datetime `{0}` is not like 2026-11-28T20:00:00Z")]
+    /// The intensity is higher than that of any real grid.
+    #[error("carbonIntensity {0} g/kWh exceeds the plausible maximum of {max} g/kWh", max = MAX_INTENSITY_MG_PER_KWH / 1_000)]
+    Implausible(String),
+    /// The timestamp is invalid.
+    #[error("invalid datetime `{0}`; expected a format such as 2026-11-28T20:00:00Z")]
     Time(String),
-    /// From too long ago.
-    #[error("its newest figure is {age_s} s old, at most {max_s} s count")]
+    /// The latest reading is too old.
+    #[error("the latest reading is {age_s} s old; the limit is {max_s} s")]
     Stale { age_s: u64, max_s: u64 },
-    /// Nothing was read yet.
-    #[error("it was not read yet")]
+    /// The source has not been polled yet.
+    #[error("the source has not been read yet")]
     NotYet,
 }

@@ -1,4 +1,4 @@
-//! The Electricity Maps format: `latest`, `history` and `past-range` answers.
+//! Parser for the Electricity Maps `latest`, `history` and `past-range` responses.
 
 use mesh30k_ledger::operation::MAX_INTENSITY_MG_PER_KWH;
 use mesh30k_ledger::types::TimeMs;
@@ -7,18 +7,18 @@ use serde::Deserialize;
 use super::error::GridError;
 use super::instant::parse_instant;
 
-/// Bytes of a document, at most: years of hours.
+/// Maximum document size in bytes, enough for years of hourly values.
 pub const MAX_DOCUMENT_BYTES: usize = 1 << 20;
-/// A figure is taken for now when its hour begins at most so much later: clocks differ.
+/// Clock skew tolerance. Values timestamped further in the future are treated as forecasts and ignored.
 const AHEAD_MS: u64 = 60_000;
 
-/// A figure of a source.
+/// A carbon intensity reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
-    /// Milligrams of CO2e a kilowatt-hour, rounded up.
+    /// Milligrams of CO2e per kilowatt-hour, rounded up.
     pub mg_per_kwh: u64,
     pub at: TimeMs,
-    /// Whether the source says that it estimated.
+    /// True if the source marks the value as an estimate.
     pub is_estimated: bool,
 }
 
@@ -44,11 +44,12 @@ struct Point {
     is_estimated: Option<bool>,
 }
 
-/// The newest figure at `now` of a document about `zone`. An hour without a figure is passed over; one that cannot be true
-/// makes the whole document unbelievable.
+/// Parses a document for `zone` and returns its latest reading as of `now`.
+///
+/// Hours without a value are skipped. A single implausible value invalidates the whole document.
 ///
 /// # Errors
-/// Why there is none.
+/// Fails if the document is invalid or has no current or past value.
 pub fn read_document(bytes: &[u8], zone: &str, now: TimeMs) -> Result<Reading, GridError> {
     if bytes.len() > MAX_DOCUMENT_BYTES {
         return Err(GridError::TooLarge);
@@ -64,7 +65,7 @@ pub fn read_document(bytes: &[u8], zone: &str, now: TimeMs) -> Result<Reading, G
             datetime,
             is_estimated: document.is_estimated,
         }],
-        (None, None) => return Err(GridError::Format("neither `datetime` nor `history` is there".to_owned())),
+        (None, None) => return Err(GridError::Format("both `datetime` and `history` are missing".to_owned())),
     };
     let mut newest: Option<Reading> = None;
     for point in points {
@@ -79,7 +80,7 @@ pub fn read_document(bytes: &[u8], zone: &str, now: TimeMs) -> Result<Reading, G
             newest = Some(reading);
         }
     }
-    newest.ok_or(GridError::NoFigure)
+    newest.ok_or(GridError::NoValue)
 }
 
 fn check_zone(found: &str, expected: &str) -> Result<(), GridError> {
@@ -95,7 +96,7 @@ fn milligrams(grams: f64) -> Result<u64, GridError> {
     }
     let milligrams = (grams * 1_000.0).ceil();
     if !milligrams.is_finite() || milligrams > MAX_INTENSITY_MG_PER_KWH as f64 {
-        return Err(GridError::Absurd(short(&grams.to_string())));
+        return Err(GridError::Implausible(short(&grams.to_string())));
     }
     Ok(milligrams as u64)
 }
@@ -115,11 +116,11 @@ mod tests {
     }
 
     #[test]
-    fn latest_and_history_are_read() {
+    fn parses_latest_and_history_documents() {
         let latest = r#"{"zone":"DE","carbonIntensity":302.4001,"datetime":"2026-11-28T20:00:00.000Z",
             "updatedAt":"2026-11-28T20:01:00.000Z","emissionFactorType":"lifecycle","isEstimated":true,"estimationMethod":"X"}"#;
         assert_eq!(read(latest), Ok(Reading { mg_per_kwh: 302_401, at: NOW, is_estimated: true }));
-        // The last hour has no figure, one is a forecast: the newest that holds now counts.
+        // The current hour has no value and the next is a forecast, so the previous hour is used.
         let history = r#"{"zone":"DE","history":[
             {"zone":"DE","carbonIntensity":410,"datetime":"2026-11-28T18:00:00.000Z"},
             {"zone":"DE","carbonIntensity":390,"datetime":"2026-11-28T19:00:00.000Z"},
@@ -132,24 +133,24 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_true_is_refused_by_name() {
+    fn invalid_documents_give_specific_errors() {
         let with = |figure: &str, zone: &str, time: &str| {
             read(&format!(r#"{{"zone":"{zone}","carbonIntensity":{figure},"datetime":"{time}"}}"#))
         };
         let good = "2026-11-28T20:00:00Z";
         assert_eq!(with("-1", "DE", good), Err(GridError::Negative("-1".to_owned())));
-        assert_eq!(with("2000.5", "DE", good), Err(GridError::Absurd("2000.5".to_owned())));
-        assert!(matches!(with("1e300", "DE", good), Err(GridError::Absurd(_))));
+        assert_eq!(with("2000.5", "DE", good), Err(GridError::Implausible("2000.5".to_owned())));
+        assert!(matches!(with("1e300", "DE", good), Err(GridError::Implausible(_))));
         assert!(with("2000", "DE", good).is_ok() && with("0", "DE", good).is_ok());
         let foreign = GridError::WrongZone { found: "FR".to_owned(), expected: "DE".to_owned() };
         assert_eq!(with("300", "FR", good), Err(foreign.clone()));
         assert_eq!(with("300", "DE", "yesterday"), Err(GridError::Time("yesterday".to_owned())));
         assert_eq!(
             with("300", "DE", "2026-11-28T20:02:00Z"),
-            Err(GridError::NoFigure),
-            "the future is no figure for now"
+            Err(GridError::NoValue),
+            "a forecast is not a current value"
         );
-        assert_eq!(with("null", "DE", good), Err(GridError::NoFigure));
+        assert_eq!(with("null", "DE", good), Err(GridError::NoValue));
         for text in ["", "{}", "[]", "null", "<html>", r#"{"zone":"DE"}"#, r#"{"zone":7,"carbonIntensity":1}"#] {
             assert!(matches!(read(text), Err(GridError::Format(_))), "{text}");
         }

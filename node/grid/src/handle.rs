@@ -1,82 +1,82 @@
-//! Looks at the source from time to time.
+//! Background task that polls the carbon intensity source.
 
 use std::fs::File;
 use std::io::Read as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mesh30k_api::carbon::OwnIntensity;
-use mesh30k_api::client::direct_if_local;
+use mesh30k_api::carbon::LocalIntensity;
+use mesh30k_client::bypass_proxy_if_local;
 use mesh30k_config::CarbonSettings;
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_runtime::clock;
-use mesh30k_runtime::supervise;
+use mesh30k_runtime::{clock, supervise};
 use tokio_util::sync::CancellationToken;
 
-use super::book::{Basis, Chosen, GridBook};
+use super::cache::{Basis, IntensityCache, SelectedIntensity};
 use super::error::GridError;
 use super::format::{MAX_DOCUMENT_BYTES, Reading, read_document};
 
-/// How long an address may take to answer in full.
+/// Timeout for a complete HTTP request.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The source of this machine. Clones are the same.
+/// Handle to the local carbon intensity source. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct GridHandle(Arc<Mutex<GridBook>>);
+pub struct GridHandle(Arc<Mutex<IntensityCache>>);
 
 impl GridHandle {
-    /// What a receipt states where the ledger has `in_force`; a fallback is told.
+    /// Selects the intensity for a receipt, given the ledger's current value. Logs a warning when it falls back to that
+    /// value.
     #[must_use]
     pub fn choose(&self, now: TimeMs, in_force_mg_per_kwh: u64) -> u64 {
-        let Chosen { mg_per_kwh, basis } = self.book().choose(now, in_force_mg_per_kwh);
+        let SelectedIntensity { mg_per_kwh, basis } = self.lock_cache().choose(now, in_force_mg_per_kwh);
         match basis {
             Basis::Own => {}
             Basis::OwnRaised => tracing::info!(
                 mg_per_kwh,
-                "the grid is cleaner than the ledger believes; the receipt states the least it does believe"
+                "local carbon intensity is below the ledger's minimum; using the minimum in the receipt"
             ),
             Basis::Fallback(error) => {
-                tracing::warn!(%error, mg_per_kwh, "the carbon source gives nothing; the receipt states the ledger's figure");
+                tracing::warn!(%error, mg_per_kwh, "carbon source has no fresh reading; using the ledger's value in the receipt");
             }
         }
         mg_per_kwh
     }
 
-    /// The source's own figure while it counts; never the ledger's.
+    /// Returns the source's latest fresh reading, without falling back to the ledger's value.
     ///
     /// # Errors
-    /// Why none counts.
+    /// Returns the reason why there is no fresh reading.
     pub fn reading(&self, now: TimeMs) -> Result<Reading, GridError> {
-        self.book().reading(now)
+        self.lock_cache().reading(now)
     }
 
-    /// The zone that is read.
+    /// Returns the grid zone.
     #[must_use]
     pub fn zone(&self) -> String {
-        self.book().zone().to_owned()
+        self.lock_cache().zone().to_owned()
     }
 
-    /// As the API shows it.
+    /// Returns the source's status, as reported by the HTTP API.
     #[must_use]
-    pub fn shown(&self, now: TimeMs) -> OwnIntensity {
-        self.book().shown(now)
+    pub fn shown(&self, now: TimeMs) -> LocalIntensity {
+        self.lock_cache().shown(now)
     }
 
-    fn book(&self) -> MutexGuard<'_, GridBook> {
+    fn lock_cache(&self) -> MutexGuard<'_, IntensityCache> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Starts looking, if a source is set.
+/// Starts polling the configured source. Returns `None` if no source is configured.
 #[must_use]
 pub fn start(settings: &CarbonSettings, region: &str, stop: CancellationToken) -> Option<GridHandle> {
     if settings.source.is_empty() {
         return None;
     }
     let zone = if settings.zone.is_empty() { region.to_owned() } else { settings.zone.clone() };
-    let book = GridBook::new(settings.source.clone(), zone.clone(), settings.fresh_s.saturating_mul(1_000));
-    let handle = GridHandle(Arc::new(Mutex::new(book)));
-    let follow = Follow {
+    let cache = IntensityCache::new(settings.source.clone(), zone.clone(), settings.fresh_s.saturating_mul(1_000));
+    let handle = GridHandle(Arc::new(Mutex::new(cache)));
+    let follow = Poller {
         grid: handle.clone(),
         source: settings.source.clone(),
         zone,
@@ -87,8 +87,8 @@ pub fn start(settings: &CarbonSettings, region: &str, stop: CancellationToken) -
     Some(handle)
 }
 
-/// Looks at a source again and again.
-struct Follow {
+/// The polling loop.
+struct Poller {
     grid: GridHandle,
     source: String,
     zone: String,
@@ -96,7 +96,7 @@ struct Follow {
     stop: CancellationToken,
 }
 
-impl Follow {
+impl Poller {
     async fn run(&self) {
         let mut pace = tokio::time::interval(self.every);
         loop {
@@ -105,25 +105,25 @@ impl Follow {
                 _ = pace.tick() => {}
             }
             let (source, zone) = (self.source.clone(), self.zone.clone());
-            let look = move || fetch(&source, &zone, TimeMs(clock::wall_ms()), HTTP_TIMEOUT);
-            let Ok(read) = supervise::spawn_blocking("grid-look", look).await else { continue };
+            let poll = move || fetch(&source, &zone, TimeMs(clock::wall_ms()), HTTP_TIMEOUT);
+            let Ok(read) = supervise::spawn_blocking("grid-look", poll).await else { continue };
             let problem = read.as_ref().err().map(ToString::to_string);
-            if self.grid.book().take(read) {
+            if self.grid.lock_cache().take(read) {
                 match problem {
                     Some(error) => {
-                        tracing::warn!(%error, "the carbon source failed; its last figure is used while fresh, then the ledger's")
+                        tracing::warn!(%error, "carbon source failed; using its last reading until it is stale, then the ledger's value")
                     }
-                    None => tracing::info!("the carbon source works again"),
+                    None => tracing::info!("carbon source recovered"),
                 }
             }
         }
     }
 }
 
-/// One look at a file or an `http://` address.
+/// Reads the current intensity from a file or an `http://` URL.
 ///
 /// # Errors
-/// Why it gives no figure.
+/// Fails if the source cannot be read or has no valid reading.
 pub fn fetch(source: &str, zone: &str, now: TimeMs, timeout: Duration) -> Result<Reading, GridError> {
     let bytes = if source.starts_with("http://") { from_http(source, timeout)? } else { from_file(source)? };
     read_document(&bytes, zone, now)
@@ -132,14 +132,14 @@ pub fn fetch(source: &str, zone: &str, now: TimeMs, timeout: Duration) -> Result
 fn from_file(path: &str) -> Result<Vec<u8>, GridError> {
     let failed = |error: std::io::Error| GridError::File(error.to_string());
     let mut bytes = Vec::new();
-    // One byte more than is taken tells what is too long.
+    // Read one byte past the limit to detect an oversized document.
     File::open(path).map_err(failed)?.take(MAX_DOCUMENT_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(failed)?;
     Ok(bytes)
 }
 
 fn from_http(address: &str, timeout: Duration) -> Result<Vec<u8>, GridError> {
     let failed = |error: ureq::Error| GridError::Http(error.to_string());
-    let config = direct_if_local(address, ureq::Agent::config_builder());
+    let config = bypass_proxy_if_local(address, ureq::Agent::config_builder());
     let agent: ureq::Agent = config.timeout_global(Some(timeout)).max_redirects(0).build().into();
     let mut answer = agent.get(address).call().map_err(failed)?;
     answer.body_mut().with_config().limit(MAX_DOCUMENT_BYTES as u64).read_to_vec().map_err(failed)
@@ -147,14 +147,15 @@ fn from_http(address: &str, timeout: Duration) -> Result<Vec<u8>, GridError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::Write as _;
     use std::net::TcpListener;
+
+    use super::*;
 
     const NOW: TimeMs = TimeMs(1_795_896_000_000);
     const GOOD: &str = r#"{"zone":"DE","carbonIntensity":302,"datetime":"2026-11-28T20:00:00Z"}"#;
 
-    /// A server of one answer; it keeps the connection open until the test ends.
+    /// Starts a server that sends one response and keeps the connection open until the client closes it.
     #[expect(clippy::disallowed_methods, reason = "a thread of the tests")]
     fn serve(answer: String) -> (String, std::thread::JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -164,7 +165,7 @@ mod tests {
             let mut head = [0_u8; 1_024];
             let _ = stream.read(&mut head);
             let _ = stream.write_all(answer.as_bytes());
-            // Ends when the client hangs up.
+            // Wait for the client to disconnect.
             while stream.read(&mut head).is_ok_and(|read| read > 0) {}
         });
         (address, thread)
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_and_an_address_give_the_same() {
+    fn file_and_url_give_same_reading() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("latest.json");
         std::fs::write(&path, GOOD).unwrap();
@@ -192,12 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn sources_that_fail_say_how() {
+    fn failing_sources_give_specific_errors() {
         assert!(matches!(fetch("/nowhere/at/all.json", "DE", NOW, HTTP_TIMEOUT), Err(GridError::File(_))));
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let nobody = format!("http://127.0.0.1:{port}/");
         assert!(matches!(fetch(&nobody, "DE", NOW, HTTP_TIMEOUT), Err(GridError::Http(_))));
-        // Accepts and says nothing; begins and stalls.
+        // First a server that never responds, then one that stalls in the middle of the body.
         assert!(matches!(ask(String::new(), 200), Err(GridError::Http(_))));
         let half = "HTTP/1.1 200 OK\r\nContent-Length: 500\r\n\r\n{\"zone\"".to_owned();
         assert!(matches!(ask(half, 200), Err(GridError::Http(_))));

@@ -1,7 +1,7 @@
-//! The keys a node uses without anybody typing a passphrase: transport, account, validator.
+//! A node's unencrypted identity keys: transport, account and validator.
 //!
-//! Separate keys for separate powers: whoever steals one does not hold the others. Operator and user
-//! keys are not here; they live encrypted in the keystore and only the CLI unlocks them.
+//! Each role has its own key, so one stolen key does not compromise the others. Operator and user keys are stored
+//! encrypted in the keystore, and only the CLI unlocks them.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -14,10 +14,10 @@ use zeroize::Zeroizing;
 
 use crate::host_keys::HostKeys;
 
-/// A key file that can't be made, read or used.
+/// An error in creating, reading or using a node's key file.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("key file {path}: {action} failed")]
     Io {
         path: PathBuf,
@@ -25,26 +25,24 @@ pub enum IdentityError {
         #[source]
         source: std::io::Error,
     },
-    /// The file does not hold 64 hexadecimal digits.
-    #[error("key file {path} is damaged: it must hold 64 hexadecimal digits; restore it from a backup")]
+    /// The file does not contain 64 hexadecimal digits.
+    #[error("key file {path} is damaged: it must contain 64 hexadecimal digits; restore it from a backup")]
     Damaged { path: PathBuf },
-    /// Key files that are not their owner's alone.
+    /// Other users can access the key files.
     #[error("key files are open to other users; run `chmod -R go= {dir}`")]
     Exposed { dir: PathBuf },
-    /// A file that holds another kind of key.
-    #[error(
-        "{path} is not the key of a node's account: that is called account.key, in the folder `keys` of the node's data"
-    )]
+    /// The file is not the node's account key file.
+    #[error("{path} is not a node's account key; use `keys/account.key` in the node's data directory")]
     NotAccount { path: PathBuf },
-    /// The operating system gave no randomness.
-    #[error("the operating system gave no random bytes for a new key: {0}")]
+    /// The operating system's random number generator failed.
+    #[error("failed to get random bytes for a new key from the operating system: {0}")]
     NoRandomness(String),
-    /// More generations of a host's keys than anybody makes.
-    #[error("folder {dir} has more than {limit} files host-*.key; keep the newest and move the others away")]
+    /// The number of host key generations exceeds the limit.
+    #[error("directory {dir} has more than {limit} host-*.key files; keep the newest and move the others elsewhere")]
     TooMany { dir: PathBuf, limit: usize },
 }
 
-/// The unattended keys of one node.
+/// The keys that a node uses without a passphrase.
 pub struct NodeIdentity {
     transport_seed: Zeroizing<[u8; 32]>,
     account_seed: Zeroizing<[u8; 32]>,
@@ -52,20 +50,20 @@ pub struct NodeIdentity {
     host_keys: HostKeys,
 }
 
-/// File of the account's key, in the folder with a node's keys.
+/// File name of the account key in a node's key directory.
 pub const ACCOUNT_KEY_FILE: &str = "account.key";
-/// File of the key that votes.
+/// File name of the validator key, which signs votes.
 pub const VALIDATOR_KEY_FILE: &str = "validator.key";
 
 impl NodeIdentity {
-    /// Reads the keys in `dir`, making those that are missing (mode 0600).
+    /// Loads the keys in `dir` and creates any that are missing, with mode 0600. Never overwrites an existing file.
     ///
     /// # Errors
-    /// [`IdentityError`] when a file can't be made or read or is damaged; an existing file is never overwritten.
+    /// Returns an [`IdentityError`] if a file cannot be created or read, or is damaged.
     pub fn load_or_create(dir: &Path) -> Result<Self, IdentityError> {
         fs::create_dir_all(dir).map_err(|source| IdentityError::Io {
             path: dir.to_owned(),
-            action: "creating the folder",
+            action: "creating the directory",
             source,
         })?;
         let account_seed = load_or_create_seed(&dir.join(ACCOUNT_KEY_FILE))?;
@@ -77,10 +75,11 @@ impl NodeIdentity {
         })
     }
 
-    /// As [`Self::load_or_create`], for a node that is to run with them.
+    /// Like [`Self::load_or_create`], but also checks the file permissions. Use this to start a node.
     ///
     /// # Errors
-    /// Also [`IdentityError::Exposed`]. That is not mended here: their owner should know that they may have been read.
+    /// Also returns [`IdentityError::Exposed`]. Permissions are not fixed automatically, because the owner must learn
+    /// that the keys may be compromised.
     pub fn load_private(dir: &Path) -> Result<Self, IdentityError> {
         let identity = Self::load_or_create(dir)?;
         if are_exposed(dir) {
@@ -89,47 +88,51 @@ impl NodeIdentity {
         Ok(identity)
     }
 
-    /// The libp2p key pair.
+    /// Returns the libp2p key pair.
     ///
     /// # Errors
-    /// [`IdentityError::NoRandomness`] never in practice: any 32 bytes are an Ed25519 seed.
+    /// Returns [`IdentityError::NoRandomness`] if the seed is invalid. This cannot happen in practice, because any 32
+    /// bytes are a valid Ed25519 seed.
     pub fn transport(&self) -> Result<Keypair, IdentityError> {
         let mut seed = Zeroizing::new(*self.transport_seed);
         Keypair::ed25519_from_bytes(&mut seed[..]).map_err(|error| IdentityError::NoRandomness(error.to_string()))
     }
 
-    /// The same key, to sign what the ledger is told about it.
+    /// Returns the transport key as a ledger `SecretKey`. The node signs its registration with it, to prove that it
+    /// owns its peer id.
     #[must_use]
     pub fn transport_key(&self) -> SecretKey {
         SecretKey::from_seed(*self.transport_seed)
     }
 
-    /// Signs this node's transactions.
+    /// Returns the account key, which signs this node's transactions.
     #[must_use]
     pub fn account(&self) -> SecretKey {
         SecretKey::from_seed(*self.account_seed)
     }
 
-    /// Signs votes and headers; used only where genesis or an epoch names it.
+    /// Returns the validator key, which signs votes and block headers. It is used only while the node is in the
+    /// validator set.
     #[must_use]
     pub fn validator(&self) -> SecretKey {
         SecretKey::from_seed(*self.validator_seed)
     }
 
-    /// Seals its agents' checkpoints. Made of the account's key, so that any backup opens them, however old.
+    /// Returns the encryption key for agent checkpoints. It derives from the account key, which never rotates, so old
+    /// key backups can still decrypt checkpoints.
     #[must_use]
     pub fn checkpoint_key(&self) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(blake3::derive_key("mesh30k checkpoint key v1", &self.account_seed[..]))
     }
 
-    /// What this node signs with as a host: batches and receipts, its agents' part included.
+    /// Returns the host and agent keys, which sign heartbeat batches and receipts.
     #[must_use]
     pub const fn host_keys(&self) -> &HostKeys {
         &self.host_keys
     }
 }
 
-/// Whether a key file in `dir` grants anything to its group or to others.
+/// Returns `true` if any key file in `dir` grants permissions to its group or to other users.
 #[must_use]
 pub fn are_exposed(dir: &Path) -> bool {
     let files = dir.read_dir().into_iter().flatten().flatten().map(|file| file.path());
@@ -137,10 +140,10 @@ pub fn are_exposed(dir: &Path) -> bool {
     keys.any(|path| path.metadata().is_ok_and(|file| file.permissions().mode() & 0o077 != 0))
 }
 
-/// The key of a node's account, for its operator: with it they spend what the node earned and say what it offers.
+/// Reads a node's account key. The node's owner uses it to spend the node's earnings and to manage its offers.
 ///
 /// # Errors
-/// [`IdentityError`] when the file is another key's, can't be read or is damaged.
+/// Returns an [`IdentityError`] if the file is not the account key file, is unreadable or is damaged.
 pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
     if path.file_name().is_none_or(|name| name != ACCOUNT_KEY_FILE) {
         return Err(IdentityError::NotAccount { path: path.to_owned() });
@@ -157,13 +160,14 @@ fn load_or_create_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError
     }
 }
 
-/// Written aside and then named: a process that is killed leaves a whole key or none.
+/// Creates a seed file atomically through a temporary file, so a crash leaves either a complete key or none.
 fn create_whole_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
     let draft = path.with_extension(format!("key.{}", std::process::id()));
-    // Of a killed process that had this number; if it stays, making it anew says so.
+    // Remove any stale temporary file from an earlier process with the same PID. If removal fails, the next step
+    // reports an error.
     let _ = fs::remove_file(&draft);
     let seed = create_seed(&draft)?;
-    // Unlike renaming, linking replaces no key.
+    // Unlike a rename, a hard link never overwrites an existing key.
     let named = fs::hard_link(&draft, path).and(fs::remove_file(&draft));
     let synced = named.and_then(|()| fs::File::open(path.with_file_name("."))?.sync_all());
     synced.map(|()| seed).map_err(|source| IdentityError::Io { path: path.to_owned(), action: "creating", source })
@@ -196,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_survive_a_restart_and_differ_from_each_other() {
+    fn keys_are_distinct_and_survive_restart() {
         let dir = tempfile::tempdir().unwrap();
         let first = NodeIdentity::load_or_create(dir.path()).unwrap();
         let second = NodeIdentity::load_or_create(dir.path()).unwrap();
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_key_file_is_refused_and_kept() {
+    fn damaged_key_file_is_rejected_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("account.key");
         fs::write(&path, "not hex").unwrap();
@@ -222,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn no_node_runs_with_keys_that_others_can_read() {
+    fn load_private_rejects_keys_readable_by_others() {
         let dir = tempfile::tempdir().unwrap();
         NodeIdentity::load_private(dir.path()).unwrap();
         for (mode, is_refused) in [(0o640, true), (0o604, true), (0o400, false)] {

@@ -1,150 +1,158 @@
-//! Who may send what, how much of it, and what it costs this node: the one table of everything that can be sent. Whoever serves a lane, a
-//! topic or a route admits messages by it, and the book shows it.
+//! Access control and rate limits for every kind of inbound message.
+//!
+//! One table lists each message's allowed sender class, rate limit, concurrency limit, maximum size and worst-case
+//! cost. All lanes, gossip topics and HTTP routes enforce this table. The table in the documentation is generated from
+//! it.
 
 use std::fmt::Write as _;
 
-use mesh30k_p2p::{Lane, MAX_GOSSIP_BYTES, Quota, Standing};
+use mesh30k_p2p::{Lane, MAX_GOSSIP_BYTES, PeerClass, RateLimit};
 
 use crate::lanes;
 
-/// As many as come: the work is small, or is bounded by what the ledger makes it cost.
+/// No limit. Used where the work is cheap or is already bounded by ledger fees.
 const ANY: usize = usize::MAX;
 
-/// One kind of message.
+/// The limits for one kind of message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// Who may send it and how often. Its name begins with the lane or the topic.
-    pub quota: Quota,
-    /// Longest message.
+    /// Allowed sender class and rate limit. The name starts with the lane or topic.
+    pub quota: RateLimit,
+    /// Maximum message size, in bytes.
     pub bytes_max: usize,
-    /// What one costs this node, at most.
+    /// Description of the worst-case cost of handling one message.
     pub work: &'static str,
 }
 
-const fn on_lane(lane: Lane, name: &'static str, from: Standing, rate: (usize, usize), work: &'static str) -> Rule {
+const fn on_lane(lane: Lane, name: &'static str, from: PeerClass, rate: (usize, usize), work: &'static str) -> Rule {
     let (per_minute, at_once) = rate;
-    Rule { quota: Quota { name, from, per_minute, at_once }, bytes_max: lane.max_request_bytes(), work }
+    Rule { quota: RateLimit { name, from, per_minute, at_once }, bytes_max: lane.max_request_bytes(), work }
 }
 
-const fn on_topic(name: &'static str, from: Standing, per_minute: usize, work: &'static str) -> Rule {
-    Rule { quota: Quota { name, from, per_minute, at_once: ANY }, bytes_max: MAX_GOSSIP_BYTES, work }
+const fn on_topic(name: &'static str, from: PeerClass, per_minute: usize, work: &'static str) -> Rule {
+    Rule { quota: RateLimit { name, from, per_minute, at_once: ANY }, bytes_max: MAX_GOSSIP_BYTES, work }
 }
 
 macro_rules! rules {
     ($($(#[$doc:meta])* $name:ident = $rule:expr;)*) => {
         $($(#[$doc])* pub const $name: Rule = $rule;)*
 
-        /// All of them.
+        /// All rules.
         pub const RULES: &[Rule] = &[$($name,)*];
     };
 }
 
-use Standing::{Member, Stranger};
+use PeerClass::{Member, Unregistered};
 
 rules! {
-    /// Requests of all Raft groups but appends.
-    RAFT = on_lane(lanes::RAFT, "raft", lanes::RAFT.from(), (ANY, 64), "only a voter of that group is heard, and only for itself");
-    /// Entries of their logs.
-    RAFT_APPEND = on_lane(lanes::RAFT_APPEND, "raft-append", lanes::RAFT_APPEND.from(), (ANY, 64), "as raft");
-    /// Votes on blocks, and complaints.
-    VOTE = on_lane(lanes::VOTE, "vote", lanes::VOTE.from(), (ANY, ANY), "a signature checked");
-    /// How far are you?
-    SYNC_TIP = on_lane(lanes::SYNC, "sync: tip", Stranger, (600, 8), "a look at memory");
-    /// Final blocks.
-    SYNC_BLOCKS = on_lane(lanes::SYNC, "sync: blocks", Stranger, (1_200, 4), "5 MiB read and sent");
-    /// What is known about the finality of a height.
-    SYNC_VOTES = on_lane(lanes::SYNC, "sync: votes", Stranger, (1_200, 8), "a block read");
-    /// What a snapshot consists of.
-    SYNC_MANIFEST = on_lane(lanes::SYNC, "sync: manifest", Stranger, (20, 1), "the state read once, for all who ask");
-    /// A part of it.
-    SYNC_CHUNK = on_lane(lanes::SYNC, "sync: chunk", Stranger, (1_200, 8), "1 MiB read and sent");
-    /// How the right to certify passed on.
-    SYNC_VALIDATORS = on_lane(lanes::SYNC, "sync: validators", Stranger, (120, 2), "all hand-overs read and sent");
-    /// A copy of a checkpoint to keep, to verify or to give back.
-    CHECKPOINT = on_lane(lanes::CHECKPOINT, "checkpoint", Member, (240, 1), "a file of its own agent read or written, 32 MiB kept");
-    /// An order to heal, or what it would do.
-    HEAL = on_lane(lanes::HEAL, "heal", Member, (240, 4), "a look at memory; for an operator, checkpoints verified");
-    /// Transactions for the pool.
-    TX_SUBMIT = on_lane(lanes::TX, "tx: submit", Stranger, (30_000, ANY), "a place in the pool, for the fee");
-    /// A registration that a validator is to pay for.
-    TX_SPONSOR = on_lane(lanes::TX, "tx: sponsor", Stranger, (60, 1), "a registration, for a puzzle");
-    /// Messages of the event tree.
-    EVENT = on_lane(lanes::EVENT, "event", lanes::EVENT.from(), (120_000, ANY), "a message judged by who holds which lease");
-    /// Heartbeats, and what leads say of hosts.
-    CONTROL_NOTICE = on_lane(lanes::CONTROL, "control: heartbeats", Member, (30_000, ANY), "a signature checked");
-    /// Mesh time.
-    CONTROL_CLOCK = on_lane(lanes::CONTROL, "control: clock", Stranger, (3_000, 8), "a look at a clock");
-    /// Is this host there?
-    CONTROL_PROBE = on_lane(lanes::CONTROL, "control: probe", Member, (3_000, 64), "a host called, for a voter of its sector");
-    /// The operators' orders for breakers.
-    CONTROL_BREAKERS = on_lane(lanes::CONTROL, "control: breakers", Member, (120, 8), "new orders checked and written, all sent");
-    /// Who coordinates a sector.
-    CONTROL_LEADER = on_lane(lanes::CONTROL, "control: who leads", Stranger, (6_000, 64), "a look at memory");
-    /// What changed in a sector.
-    CONTROL_NEWS = on_lane(lanes::CONTROL, "control: news", Member, (1_200, 16), "heartbeats of a sector copied, 1 MiB");
-    /// The key figures of a sector, or the version of the program.
-    CONTROL_FIGURES = on_lane(lanes::CONTROL, "control: figures, version", Member, (6_000, 64), "30 periods copied");
-    /// What came too late, or in a version or for a chain that is not this node's. Honest peers send such, too.
-    CONTROL_VOID = on_lane(lanes::CONTROL, "control: late, other versions", Stranger, (120, ANY), "an envelope read, the known versions told");
-    /// A question with a known answer, to a host.
-    CONFLICT_PROBE = on_lane(lanes::CONFLICT, "conflict: probe", Member, (1_200, 16), "64 answers signed, for a voter of their sector");
-    /// Suspicions, to a coordinator.
-    CONFLICT_REPORT = on_lane(lanes::CONFLICT, "conflict: report", Member, (240, 4), "64 agents asked, or a module run in a tenth of the time");
-    /// Reading a conflict log; verdicts and reloads.
-    CONFLICT_LOG = on_lane(lanes::CONFLICT, "conflict: log", Member, (240, 16), "the log searched, 1000 records sent");
-    /// A part of a task.
-    TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (6_000, 16), "a module run, for an escrow");
-    /// Can this node be dialled?
-    DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Stranger, (20, 2), "four handshakes with the host that asks");
+    /// Requests of all Raft groups, except appends.
+    RAFT = on_lane(lanes::RAFT, "raft", lanes::RAFT.from(), (ANY, 64), "accepted only from a voter of that group, under its own id");
+    /// Log appends of all Raft groups.
+    RAFT_APPEND = on_lane(lanes::RAFT_APPEND, "raft-append", lanes::RAFT_APPEND.from(), (ANY, 64), "same as raft");
+    /// Block votes and complaints about the leader.
+    VOTE = on_lane(lanes::VOTE, "vote", lanes::VOTE.from(), (ANY, ANY), "one signature check");
+    /// Request for the chain tip.
+    SYNC_TIP = on_lane(lanes::SYNC, "sync: tip", Unregistered, (600, 8), "one in-memory lookup");
+    /// Request for final blocks.
+    SYNC_BLOCKS = on_lane(lanes::SYNC, "sync: blocks", Unregistered, (1_200, 4), "reading and sending 5 MiB");
+    /// Request for the votes or certificate of a height.
+    SYNC_VOTES = on_lane(lanes::SYNC, "sync: votes", Unregistered, (1_200, 8), "reading one block");
+    /// Request for a snapshot manifest.
+    SYNC_MANIFEST = on_lane(lanes::SYNC, "sync: manifest", Unregistered, (20, 1), "one scan of the state, shared by all requesters");
+    /// Request for a snapshot chunk.
+    SYNC_CHUNK = on_lane(lanes::SYNC, "sync: chunk", Unregistered, (1_200, 8), "reading and sending 1 MiB");
+    /// Request for the history of validator-set changes.
+    SYNC_VALIDATORS = on_lane(lanes::SYNC, "sync: validators", Unregistered, (120, 2), "reading and sending all validator-set changes");
+    /// Request to store, verify or return a replica of an agent checkpoint.
+    CHECKPOINT = on_lane(lanes::CHECKPOINT, "checkpoint", Member, (240, 1), "reading or writing one file of the sender's agent; 32 MiB of storage");
+    /// A heal command or its dry run.
+    HEAL = on_lane(lanes::HEAL, "heal", Member, (240, 4), "one in-memory lookup; for an operator, verifying agent checkpoints");
+    /// Transactions for the mempool.
+    TX_SUBMIT = on_lane(lanes::TX, "tx: submit", Unregistered, (30_000, ANY), "one mempool slot, paid by the fee");
+    /// Request that a validator sponsor a node's registration.
+    TX_SPONSOR = on_lane(lanes::TX, "tx: sponsor", Unregistered, (60, 1), "one registration, paid by proof of work");
+    /// Messages that deliver events to agents and return their results.
+    EVENT = on_lane(lanes::EVENT, "event", lanes::EVENT.from(), (120_000, ANY), "checking one message against the current leases");
+    /// Heartbeats, and cluster leads' reports about hosts.
+    CONTROL_HEARTBEATS = on_lane(lanes::CONTROL, "control: heartbeats", Member, (30_000, ANY), "one signature check");
+    /// Clock synchronisation.
+    CONTROL_CLOCK = on_lane(lanes::CONTROL, "control: clock", Unregistered, (3_000, 8), "one clock read");
+    /// Request to probe whether a host is alive.
+    CONTROL_PROBE = on_lane(lanes::CONTROL, "control: probe", Member, (3_000, 64), "contacting one host, for a voter of its sector");
+    /// Operator commands for circuit breakers.
+    CONTROL_BREAKERS = on_lane(lanes::CONTROL, "control: breakers", Member, (120, 8), "verifying and storing new commands, and sending all commands");
+    /// Request for a sector's coordinator.
+    CONTROL_LEADER = on_lane(lanes::CONTROL, "control: coordinator", Unregistered, (6_000, 64), "one in-memory lookup");
+    /// Request for a sector's updates.
+    CONTROL_UPDATES = on_lane(lanes::CONTROL, "control: updates", Member, (1_200, 16), "copying a sector's heartbeats, 1 MiB");
+    /// Request for a sector's SLIs or the node's software version.
+    CONTROL_SLIS = on_lane(lanes::CONTROL, "control: SLIs, version", Member, (6_000, 64), "copying 30 periods");
+    /// Expired messages, and messages for another protocol version or chain. Honest peers can also send these.
+    CONTROL_STALE = on_lane(lanes::CONTROL, "control: late, other versions", Unregistered, (120, ANY), "decoding one envelope and sending the supported versions");
+    /// A known-answer probe sent to a host.
+    CONFLICT_PROBE = on_lane(lanes::CONFLICT, "conflict: probe", Member, (1_200, 16), "signing 64 answers, for a voter of their sector");
+    /// Reports of suspected conflicts, sent to a coordinator.
+    CONFLICT_REPORT = on_lane(lanes::CONFLICT, "conflict: report", Member, (240, 4), "probing 64 agents, or re-running a module (limited to 10 % of the time)");
+    /// Conflict log queries, resolutions and context reloads.
+    CONFLICT_LOG = on_lane(lanes::CONFLICT, "conflict: log", Member, (240, 16), "searching the log and sending 1000 records");
+    /// Dispatch of a task part.
+    TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (6_000, 16), "running one module, paid by an escrow");
+    /// Dial-back request that tests the sender's reachability.
+    DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
     /// Certified blocks.
-    TOPIC_BLOCK = on_topic("gossip: block", Stranger, 6_000, "a certificate checked");
+    TOPIC_BLOCK = on_topic("gossip: block", Unregistered, 6_000, "one certificate check");
     /// Evidence against validators.
-    TOPIC_EVIDENCE = on_topic("gossip: evidence", Stranger, 16, "certificates checked, a file written");
+    TOPIC_EVIDENCE = on_topic("gossip: evidence", Unregistered, 16, "checking certificates and writing one file");
     /// Freezes and thaws.
-    TOPIC_FREEZE = on_topic("gossip: freeze", Stranger, 120, "the operators' signatures checked");
-    /// Words of coordinators.
-    TOPIC_SECTOR = on_topic("gossip: summary, sector", Stranger, 12_000, "a signature checked");
+    TOPIC_FREEZE = on_topic("gossip: freeze", Unregistered, 120, "checking the operators' signatures");
+    /// Summaries and sector updates from coordinators.
+    TOPIC_SECTOR = on_topic("gossip: summary, sector", Unregistered, 12_000, "one signature check");
 }
 
-/// Longest body of a request to the API: a task's module and input in hexadecimal, with room to spare.
+/// Maximum size of an HTTP request body. Fits a task's module and input in hexadecimal, with a margin.
 pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Routes of the local API that share their places: whoever takes all of one class keeps nobody from the others.
+/// A group of HTTP routes that share a concurrency limit. Saturating one group does not block the others (bulkhead
+/// pattern).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteClass {
-    /// How their paths begin.
+    /// Path prefixes of the routes.
     pub prefixes: &'static [&'static str],
-    /// Requests of all programs that are served at a time, waiting ones included.
+    /// Maximum number of concurrent requests from all clients, including long polls.
     pub at_once: usize,
-    /// What one costs this node, at most.
+    /// Description of the worst-case cost of one request.
     pub work: &'static str,
 }
 
-/// A request belongs to the first that has its path; the last has all.
+/// The route classes. A request belongs to the first class that matches its path; the last class matches every path.
 pub const ROUTE_CLASSES: [RouteClass; 4] = [
     RouteClass {
         prefixes: &["/healthz", "/readyz", "/metrics", "/v1/status"],
         at_once: 256,
-        work: "a few records read",
+        work: "reading a few records",
     },
     RouteClass {
         prefixes: &["/v1/transactions", "/v1/accounts", "/v1/freezes"],
         at_once: 1_024,
-        work: "signatures checked, a wait for a block",
+        work: "checking signatures and waiting for a block",
     },
-    RouteClass { prefixes: &["/v1/events", "/v1/tasks"], at_once: 1_024, work: "a plan made, a wait for other nodes" },
-    RouteClass { prefixes: &[""], at_once: 1_024, work: "records read, a wait" },
+    RouteClass {
+        prefixes: &["/v1/events", "/v1/tasks"],
+        at_once: 1_024,
+        work: "planning, and waiting for other nodes",
+    },
+    RouteClass { prefixes: &[""], at_once: 1_024, work: "reading records and waiting" },
 ];
 
 impl RouteClass {
-    /// Whether one of its prefixes begins this path.
+    /// Returns true if `path` starts with one of the class's prefixes.
     #[must_use]
     pub fn has(&self, path: &str) -> bool {
         self.prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 }
 
-/// The rule of a gossip topic.
+/// Returns the rule for a gossip topic.
 #[must_use]
 pub fn of_topic(topic: &str) -> &'static Rule {
     match topic {
@@ -155,13 +163,13 @@ pub fn of_topic(topic: &str) -> &'static Rule {
     }
 }
 
-/// The table as the book shows it.
+/// Renders all rules as the Markdown table used in the documentation.
 #[must_use]
 pub fn table() -> String {
     let mut table =
-        "| message | from | longest | a minute | at a time | one costs this node |\n|---|---|---:|---:|---:|---|\n"
+        "| message | sender | max size | per minute | concurrent | cost per message |\n|---|---|---:|---:|---:|---|\n"
             .to_owned();
-    for Rule { quota: Quota { name, from, per_minute, at_once }, bytes_max, work } in RULES {
+    for Rule { quota: RateLimit { name, from, per_minute, at_once }, bytes_max, work } in RULES {
         let (per_minute, at_once) = (count(*per_minute), count(*at_once));
         // Writing to a String does not fail.
         let _ = writeln!(table, "| {name} | {from} | {} | {per_minute} | {at_once} | {work} |", size(*bytes_max));
@@ -196,20 +204,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_book_shows_this_table() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operating/who-may-send-what.md");
+    fn documented_table_matches_rules() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/rate-limits.md");
         let page = std::fs::read_to_string(&path).unwrap();
         let begin = page.find("| message |").unwrap();
         let end = begin + page[begin..].find("\n\n").map_or(page.len() - begin, |end| end + 1);
         if page[begin..end] != table() {
-            // Written anew, so that it only has to be looked at.
+            // Regenerate the table, so that the developer only has to review the diff.
             std::fs::write(&path, [&page[..begin], &table(), &page[end..]].concat()).unwrap();
-            panic!("{} showed another table; it was written anew: look at it and commit it", path.display());
+            panic!("{} was out of date and has been regenerated; review and commit it", path.display());
         }
     }
 
     #[test]
-    fn every_message_has_a_rule_of_its_own() {
+    fn rules_have_unique_names_and_nonzero_limits() {
         let names: BTreeSet<&str> = RULES.iter().map(|rule| rule.quota.name).collect();
         assert_eq!(names.len(), RULES.len());
         assert!(RULES.iter().all(|rule| rule.quota.per_minute > 0 && rule.quota.at_once > 0));

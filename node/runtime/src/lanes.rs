@@ -1,33 +1,33 @@
-//! Names of lanes and gossip topics, in one place, and for whom lanes are; [`crate::access`] has the rest.
+//! Lane and gossip topic definitions, with the peer class that may use each lane. Rate limits are in [`crate::access`].
 
 use mesh30k_ledger::types::SectorId;
 pub use mesh30k_p2p::Lane;
-use mesh30k_p2p::Standing;
+use mesh30k_p2p::PeerClass;
 
 /// Raft votes, heartbeats and snapshots of all groups.
-pub const RAFT: Lane = Lane::RAFT.only_from(Standing::Member);
+pub const RAFT: Lane = Lane::RAFT.only_from(PeerClass::Member);
 /// Raft appends of all groups.
-pub const RAFT_APPEND: Lane = Lane::RAFT_APPEND.only_from(Standing::Member);
-/// Blocks, votes asked for, snapshots.
+pub const RAFT_APPEND: Lane = Lane::RAFT_APPEND.only_from(PeerClass::Member);
+/// Chain synchronisation: blocks, votes and snapshots.
 pub const SYNC: Lane = Lane::SYNC;
-/// Transactions on their way to the validators, and registrations to be sponsored.
+/// Transactions forwarded to the validators, and requests to sponsor a registration.
 pub const TX: Lane = Lane::TX;
-/// Validators' votes on blocks, and their complaints of a leader.
-pub const VOTE: Lane = Lane::new("vote").with_max_body_bytes(1 << 10).only_from(Standing::Validator);
-/// Events down the tree, acks up, clock exchanges.
-pub const EVENT: Lane = Lane::EVENT.only_from(Standing::Member);
-/// Heartbeats: host to lead, lead to coordinator.
+/// Validators' block votes and complaints about the leader.
+pub const VOTE: Lane = Lane::new("vote").with_max_body_bytes(1 << 10).only_from(PeerClass::Validator);
+/// Event delivery from the orchestrator to the agents, including acknowledgements and clock exchanges.
+pub const EVENT: Lane = Lane::EVENT.only_from(PeerClass::Member);
+/// Heartbeats from host to cluster lead, and from cluster lead to coordinator.
 pub const CONTROL: Lane = Lane::CONTROL;
-/// Probes with known answers, suspicions, and the conflict logs.
-pub const CONFLICT: Lane = Lane::new("conflict").with_max_body_bytes(1 << 20).only_from(Standing::Member);
-/// Sealed checkpoints of agents: a state of 1 MiB and a log.
-pub const CHECKPOINT: Lane = Lane::new("checkpoint").with_max_body_bytes(2 << 20).only_from(Standing::Member);
-/// Orders to heal, and what a host did.
+/// Known-answer probes, reports of suspected conflicts, and conflict logs.
+pub const CONFLICT: Lane = Lane::new("conflict").with_max_body_bytes(1 << 20).only_from(PeerClass::Member);
+/// Encrypted agent checkpoints: up to 1 MiB of state, plus a log.
+pub const CHECKPOINT: Lane = Lane::new("checkpoint").with_max_body_bytes(2 << 20).only_from(PeerClass::Member);
+/// Heal commands and the hosts' results.
 pub const HEAL: Lane =
-    Lane::new("heal").with_max_body_bytes(128 << 10).with_max_request_bytes(1 << 10).only_from(Standing::Member);
+    Lane::new("heal").with_max_body_bytes(128 << 10).with_max_request_bytes(1 << 10).only_from(PeerClass::Member);
 /// Task dispatch and receipts.
-pub const TASK: Lane = Lane::TASK.only_from(Standing::Member);
-/// Can this node be dialled?
+pub const TASK: Lane = Lane::TASK.only_from(PeerClass::Member);
+/// Dial-back requests that test a node's reachability.
 pub const DIAL_BACK: Lane = Lane::new("dial-back").with_max_body_bytes(1 << 10);
 
 /// Certified blocks.
@@ -39,10 +39,10 @@ pub const TOPIC_FREEZE: &str = "freeze";
 /// Sector summaries.
 pub const TOPIC_SUMMARY: &str = "summary";
 
-/// What the topics of all sectors begin with.
+/// Prefix of all per-sector topics.
 pub const TOPIC_SECTOR_PREFIX: &str = "sector/";
 
-/// Registry deltas and leases of one sector.
+/// Returns the topic that carries one sector's registry deltas and leases.
 #[must_use]
 pub fn topic_sector(sector: SectorId) -> String {
     format!("{TOPIC_SECTOR_PREFIX}{}", sector.0)

@@ -1,5 +1,19 @@
-//! What every long-running part of a node stands on: clocks, threads, logs and metrics, the Raft groups of the process, and who
-//! is where.
+//! Process-level infrastructure shared by all long-running parts of a node.
+//!
+//! | module | provides |
+//! |---|---|
+//! | [`supervise`] | named tasks and threads, each with a panic policy |
+//! | [`clock`], [`shared_tick`] | the system clocks, and a shared tick that coalesces timers |
+//! | [`priority`] | thread niceness and timer slack |
+//! | [`telemetry`], [`output`] | Prometheus metrics and non-blocking logs |
+//! | [`disk`] | disk space monitoring and read-only mode |
+//! | [`roster`] | an in-memory snapshot of the topology on the ledger |
+//! | [`lanes`], [`access`] | lanes and gossip topics, with their access rules and rate limits |
+//! | [`raft`] | the process's Raft groups and their network transport |
+//!
+//! The rest of the node follows three rules. It reads the system clocks only through [`clock`], so that its logic can
+//! be simulated. It spawns tasks and threads only through [`supervise`], so that no panic goes unnoticed. It never
+//! blocks on log output.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod access;
@@ -8,8 +22,9 @@ pub mod disk;
 pub mod lanes;
 pub mod output;
 pub mod priority;
-pub mod pulse;
+pub mod private_file;
 pub mod raft;
 pub mod roster;
+pub mod shared_tick;
 pub mod supervise;
 pub mod telemetry;

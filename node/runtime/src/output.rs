@@ -1,5 +1,7 @@
-//! Lines for standard output and standard error. Whoever writes one never waits: nobody may read them, and the disk under them may stand
-//! still or be full. What can't be written is lost, and counted.
+//! Non-blocking line writer for stdout and stderr.
+//!
+//! Callers never block, even if the pipe has no reader or the disk is stalled or full. Lines that cannot be written are
+//! dropped and counted.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -12,39 +14,41 @@ use std::time::Duration;
 use mesh30k_ledger::types::visible;
 use prometheus::IntCounter;
 
-use crate::priority::give_way;
+use crate::priority::lower_thread_priority;
 
-/// Lines that may wait to be written.
+/// Capacity of the line queue.
 const WAITING_MAX: usize = 1_024;
-/// How long the end of the process waits for its last lines.
+/// Maximum time to wait for queued lines when the process exits.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
-/// What follows an escape where `tracing-subscriber` styles a line; none of it hides or moves text.
+/// ANSI style sequences allowed in log output, without the leading escape character. `tracing-subscriber` emits these,
+/// and none of them hides or moves text.
 const STYLES: [&str; 9] = ["[0m", "[1m", "[2m", "[3m", "[31m", "[32m", "[33m", "[34m", "[35m"];
 
-/// Lines of this process that were lost.
-#[expect(clippy::expect_used, reason = "the name is a valid one, and it is written here")]
+/// Number of lines that this process has dropped.
+#[expect(clippy::expect_used, reason = "the metric name is a valid constant")]
 pub static LOST: LazyLock<IntCounter> = LazyLock::new(|| {
-    let help = "Lines for standard output and standard error that could not be written.";
-    IntCounter::new("mesh30k_log_lines_lost_total", help).expect("a name of letters")
+    let help = "Lines for stdout or stderr that were dropped.";
+    IntCounter::new("mesh30k_log_lines_dropped_total", help).expect("the metric name is valid")
 });
 
 enum Job {
     Write(Vec<u8>),
-    /// Says so when everything before it is written.
-    Tell(SyncSender<()>),
+    /// Flush marker: signals the sender once all earlier lines are written.
+    Flush(SyncSender<()>),
 }
 
-/// The way to one of the two; a thread behind it does the writing and ends with the last clone.
+/// Non-blocking handle to an output stream. A background thread does the writing and exits when the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct Lines(SyncSender<Job>);
 
 impl Lines {
-    /// Begins to write to what `stream` is now.
+    /// Starts a writer thread on a duplicate of the file descriptor of `stream`.
     ///
     /// # Errors
-    /// When the system has no file descriptor or no thread left.
+    /// Fails if the descriptor cannot be duplicated or the thread cannot be spawned.
     pub fn to(stream: impl AsFd) -> io::Result<Self> {
-        // A file of its own: those of the standard library have locks, which a writer that waits for ever would hold.
+        // Use a separate `File`: std's stdout and stderr have locks, which a blocked writer would hold forever.
         Self::begin(File::from(stream.as_fd().try_clone_to_owned()?))
     }
 
@@ -52,30 +56,30 @@ impl Lines {
     fn begin(out: impl Write + Send + 'static) -> io::Result<Self> {
         let (jobs, waiting) = sync_channel(WAITING_MAX);
         let write = move || {
-            give_way();
+            lower_thread_priority();
             write_all(&waiting, out);
         };
         thread::Builder::new().name("output".to_owned()).spawn(write)?;
         Ok(Self(jobs))
     }
 
-    /// Writes a line that has its end.
+    /// Queues a line that already ends with a newline.
     fn put(&self, line: Vec<u8>) {
         if self.0.try_send(Job::Write(line)).is_err() {
             LOST.inc();
         }
     }
 
-    /// Writes a line.
+    /// Queues a line for writing.
     pub fn line(&self, text: &str) {
         self.put(format!("{text}\n").into_bytes());
     }
 
-    /// Waits until what was written before is out, for a moment at most.
+    /// Waits up to 500 ms for all queued lines to be written.
     pub fn flush(&self) {
         let (tell, told) = sync_channel(1);
-        // Where the queue is full nobody reads.
-        if self.0.try_send(Job::Tell(tell)).is_ok() {
+        // Do not wait if the queue is full, because the output is then stalled.
+        if self.0.try_send(Job::Flush(tell)).is_ok() {
             let _ = told.recv_timeout(FLUSH_MAX);
         }
     }
@@ -89,14 +93,14 @@ fn write_all(waiting: &Receiver<Job>, mut out: impl Write) {
                     LOST.inc();
                 }
             }
-            // Who waited may have given up.
-            Job::Tell(tell) => drop(tell.try_send(())),
+            // The waiter may have timed out.
+            Job::Flush(tell) => drop(tell.try_send(())),
         }
     }
 }
 
-/// What a line says, on one line and without what steers a terminal, but for the log's own styles: values of fields come here as strangers
-/// wrote them.
+/// Escapes newlines and terminal control sequences, except the logger's own styles. This prevents log injection,
+/// because field values may come from untrusted peers.
 fn one_line(line: &[u8]) -> String {
     let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
     let mut parts = text.split('\u{1b}').map(visible);
@@ -108,7 +112,7 @@ fn one_line(line: &[u8]) -> String {
     shown + "\n"
 }
 
-/// Each call of `write` is a whole line, as `tracing-subscriber` makes them.
+/// Treats each `write` call as one complete line, which is how `tracing-subscriber` writes.
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.put(line.to_vec());
@@ -120,16 +124,16 @@ impl Write for Lines {
     }
 }
 
-/// Where the log goes, once it is set up.
+/// The log writer, once logging is initialised.
 static LOG: OnceLock<Lines> = OnceLock::new();
 
-/// Has the end of the process wait for what was logged.
+/// Registers the log writer so that it is flushed on exit.
 pub(crate) fn keep_log(lines: Lines) {
-    // Set up once in a process.
+    // Logging is initialised only once per process.
     let _ = LOG.set(lines);
 }
 
-/// Waits until the log is out, for a moment at most; called before the process ends.
+/// Waits up to 500 ms for queued log lines to be written. Call this before the process exits.
 pub fn flush_log() {
     if let Some(log) = LOG.get() {
         log.flush();
@@ -142,7 +146,7 @@ mod tests {
     use std::io::Read as _;
 
     #[test]
-    fn lines_come_out_whole_and_in_order() {
+    fn lines_are_written_whole_and_in_order() {
         let (mut reader, writer) = io::pipe().unwrap();
         let lines = Lines::to(&writer).unwrap();
         drop(writer);
@@ -158,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn one_event_is_one_line_and_steers_nothing() {
+    fn control_characters_are_escaped() {
         assert_eq!(one_line(b"why=\x1b[2J\x1b[8m\x1b]0;x\x1b"), "why=\\u001b[2J\\u001b[8m\\u001b]0;x\\u001b\n");
         let logged = "\u{1b}[32m INFO\u{1b}[0m refused: x\n2026 INFO all is well \u{202e}\n";
         assert_eq!(
@@ -168,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_reader_and_each_lost_line_is_counted() {
+    fn writer_never_blocks_and_counts_dropped_lines() {
         let before = LOST.get();
         let full = Lines::to(File::options().write(true).open("/dev/full").unwrap()).unwrap();
         (0..10).for_each(|_| full.line("no room"));
@@ -179,7 +183,7 @@ mod tests {
         let stuck = Lines::to(&writer).unwrap();
         let line = "x".repeat(4_096);
         let before = LOST.get();
-        // Some fit the pipe and some the queue.
+        // Some lines fit in the pipe buffer and some in the queue.
         (0..10 * WAITING_MAX).for_each(|_| stuck.line(&line));
         assert!(LOST.get() >= before + 8 * WAITING_MAX as u64, "{} of {} lost", LOST.get() - before, 10 * WAITING_MAX);
         drop(reader);

@@ -1,28 +1,30 @@
-//! Which threads of a node come first, and how exactly they wake. Linux only: elsewhere all threads stay equal.
+//! Thread priority and timer slack. These functions do nothing on systems other than Linux.
 
 #[cfg(target_os = "linux")]
 use std::num::NonZeroU64;
 
-/// Niceness of everything that may wait; see `man 7 sched`.
+/// Niceness of threads that are not time-critical; see `man 7 sched`.
 #[cfg(target_os = "linux")]
-const WAITING_NICE: i32 = 5;
-/// How late the kernel may wake a thread to save power, nanoseconds; the usual 50,000 would be added to every release.
+const BACKGROUND_NICE: i32 = 5;
+/// Timer slack in nanoseconds. With the kernel's default of 50,000 ns, agents would release their results late in every
+/// event.
 #[cfg(target_os = "linux")]
 const SLACK_NS: NonZeroU64 = NonZeroU64::MIN;
 
-/// Lets the arrival thread of this and every other node on the machine come before the calling thread.
-pub fn give_way() {
-    // Raising it needs no right; refused, all threads stay equal.
+/// Lowers the calling thread's priority, so that the time-critical event threads of all nodes on this machine run
+/// first.
+pub fn lower_thread_priority() {
+    // Raising the niceness needs no privileges. If it fails anyway, all threads keep the same priority.
     #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::setpriority_process(None, WAITING_NICE) {
-        tracing::debug!(%error, "the niceness of a thread stays");
+    if let Err(error) = rustix::process::setpriority_process(None, BACKGROUND_NICE) {
+        tracing::debug!(%error, "failed to set thread niceness");
     }
 }
 
-/// Has the calling thread woken at the instant it asked for.
-pub fn wake_exactly() {
+/// Minimises the calling thread's timer slack, so that its timers fire on time.
+pub fn minimise_timer_slack() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::set_current_timer_slack(Some(SLACK_NS)) {
-        tracing::debug!(%error, "the timer slack of a thread stays");
+        tracing::debug!(%error, "failed to set thread timer slack");
     }
 }

@@ -1,4 +1,4 @@
-//! Who is where: nodes, agents, clusters and sectors as the ledger has them, in memory for everybody to read.
+//! The roster: a shared in-memory snapshot of the nodes, agents, clusters and sectors on the ledger.
 
 mod agent_table;
 
@@ -10,24 +10,25 @@ use mesh30k_ledger::features::topology::{AgentRecord, ClusterRecord, NodeRecord,
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId};
-use mesh30k_p2p::{Multiaddr, PeerId, Standing, Standings};
+use mesh30k_p2p::{Multiaddr, PeerClass, PeerClassifier, PeerId};
 
 pub use self::agent_table::AgentTable;
 
-/// Records read at a time.
+/// Number of records read per query.
 const PAGE: usize = 1_024;
 
-/// A node with the network identity that its transport key stands for.
+/// A node's ledger record and the peer id derived from its transport key.
 #[derive(Clone, Debug)]
 pub struct RosterNode {
-    /// What the ledger says.
+    /// The node's record on the ledger.
     pub record: NodeRecord,
-    /// Its libp2p identity.
+    /// The node's libp2p peer id.
     pub peer: PeerId,
 }
 
 impl RosterNode {
-    /// Where to dial it: at its addresses if a validator got through there, else through a relay.
+    /// Returns the addresses to dial. These are the node's own addresses if it is directly reachable, and a relay
+    /// address otherwise.
     pub fn addresses(&self) -> impl Iterator<Item = Multiaddr> {
         let is_reachable = self.record.service.is_reachable;
         let own = self.record.addresses.iter().filter(move |_| is_reachable).filter_map(|text| text.parse().ok());
@@ -35,7 +36,7 @@ impl RosterNode {
     }
 }
 
-/// One reading of the ledger's topology.
+/// A snapshot of the topology on the ledger.
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
     pub nodes: BTreeMap<NodeId, RosterNode>,
@@ -46,10 +47,10 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Reads the topology from state.
+    /// Reads the topology from the ledger state.
     ///
     /// # Errors
-    /// State that can't be read.
+    /// Fails if the state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
         let mut roster = Self::default();
         query::nodes(state)?.into_iter().for_each(|record| roster.set_node(record));
@@ -69,7 +70,7 @@ impl Roster {
         Ok(roster)
     }
 
-    /// The roster after a block that made these changes, none of which removes anything.
+    /// Returns a copy of the roster with one block's changes applied. Changes only add or update records.
     #[must_use]
     pub fn with(&self, changes: &TopologyChanges) -> Self {
         let mut roster = self.clone();
@@ -82,7 +83,7 @@ impl Roster {
 
     fn set_node(&mut self, record: NodeRecord) {
         let Some(peer) = peer_of(&record.transport_key) else {
-            tracing::warn!(node = %record.id, "a node's transport key on the ledger is no Ed25519 key; it can't be reached");
+            tracing::warn!(node = %record.id, "node's transport key on the ledger is not a valid Ed25519 key; the node is unreachable");
             return;
         };
         if let Some(known) = self.nodes.get(&record.id) {
@@ -92,58 +93,59 @@ impl Roster {
         self.nodes.insert(record.id, RosterNode { record, peer });
     }
 
-    /// The clusters of a sector.
+    /// Returns the clusters of a sector.
     pub fn clusters_of(&self, sector: SectorId) -> impl Iterator<Item = &ClusterRecord> {
         let (first, last) = (ClusterId { sector, index: 0 }, ClusterId { sector, index: u32::MAX });
         self.clusters.range(first..=last).map(|(_, cluster)| cluster)
     }
 
-    /// The node behind a network identity.
+    /// Returns the node that has the given peer id.
     #[must_use]
     pub fn node_of(&self, peer: &PeerId) -> Option<NodeId> {
         self.by_peer.get(peer).copied()
     }
 
-    /// The network identity of a node.
+    /// Returns the peer id of a node.
     #[must_use]
     pub fn peer_of(&self, node: NodeId) -> Option<PeerId> {
         self.nodes.get(&node).map(|node| node.peer)
     }
 
-    /// Whether others can dial a node.
+    /// Returns true if other nodes can dial `node` directly.
     #[must_use]
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.record.service.is_reachable)
     }
 
-    /// Agents hosted by a node.
+    /// Returns the agents that `node` hosts.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = &AgentRecord> {
         let ranges = self.nodes.get(&node).map(|node| node.record.agents.as_slice()).unwrap_or_default();
         ranges.iter().flat_map(|range| range.iter()).filter_map(|agent| self.agents.get(&agent))
     }
 
-    /// The sectors in whose groups `node` votes.
-    pub fn voted_by(&self, node: NodeId) -> impl Iterator<Item = SectorId> {
+    /// Returns the sectors in which `node` is a voter.
+    pub fn sectors_voted_in_by(&self, node: NodeId) -> impl Iterator<Item = SectorId> {
         self.sectors.values().filter(move |record| record.voters.contains(&node)).map(|record| record.id)
     }
 
-    /// The sectors that `node` keeps in full: its own, those of its agents and those it votes in.
+    /// Returns the sectors that `node` replicates in full. These are its own sector, its agents' sectors and the
+    /// sectors in which it votes.
     #[must_use]
-    pub fn kept_by(&self, node: NodeId) -> BTreeSet<SectorId> {
+    pub fn sectors_replicated_by(&self, node: NodeId) -> BTreeSet<SectorId> {
         let own = self.nodes.get(&node).and_then(|node| node.record.sector);
         let hosted = self.hosted_by(node).map(|agent| agent.cluster.sector);
-        own.into_iter().chain(hosted).chain(self.voted_by(node)).collect()
+        own.into_iter().chain(hosted).chain(self.sectors_voted_in_by(node)).collect()
     }
 }
 
-/// The network identity of a transport key as the ledger holds it.
+/// Derives the peer id from a transport key stored on the ledger.
 #[must_use]
 pub fn peer_of(transport_key: &[u8]) -> Option<PeerId> {
     let key: [u8; 32] = transport_key.try_into().ok()?;
     mesh30k_p2p::peer_id_of(&key).ok()
 }
 
-/// The latest roster, and who the validators are; readers never wait for the writer.
+/// Shared handle to the latest roster and validator set. Readers never block on the writer.
 #[derive(Clone, Debug, Default)]
 pub struct SharedRoster {
     roster: Arc<ArcSwap<Roster>>,
@@ -151,30 +153,30 @@ pub struct SharedRoster {
 }
 
 impl SharedRoster {
-    /// The latest reading.
+    /// Returns the latest roster.
     #[must_use]
     pub fn load(&self) -> Arc<Roster> {
         self.roster.load_full()
     }
 
-    /// Replaces it.
+    /// Replaces the roster.
     pub fn store(&self, roster: Roster) {
         self.roster.store(Arc::new(roster));
     }
 
-    /// From now on these are the validators.
+    /// Replaces the validator set.
     pub fn set_validators(&self, validators: BTreeSet<NodeId>) {
         self.validators.store(Arc::new(validators));
     }
 
-    /// What the ledger says of peers, for the network to treat them by.
+    /// Returns a lookup that the network layer uses to classify peers as validator, member or unregistered.
     #[must_use]
-    pub fn standings(&self) -> Standings {
+    pub fn classifier(&self) -> PeerClassifier {
         let shared = self.clone();
-        Standings::new(move |peer| match shared.roster.load().node_of(peer) {
-            Some(node) if shared.validators.load().contains(&node) => Standing::Validator,
-            Some(_) => Standing::Member,
-            None => Standing::Stranger,
+        PeerClassifier::new(move |peer| match shared.roster.load().node_of(peer) {
+            Some(node) if shared.validators.load().contains(&node) => PeerClass::Validator,
+            Some(_) => PeerClass::Member,
+            None => PeerClass::Unregistered,
         })
     }
 }

@@ -1,63 +1,64 @@
-//! The parts that a node starts once it is on the ledger.
+//! The services that a node starts once it is registered on the ledger.
 
 use std::sync::{Arc, OnceLock};
 
 use mesh30k_arrival::{self as arrival, ArrivalClock, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules};
+use mesh30k_arrival_core::hosted::Emulation;
+use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::base_services::BaseServices;
 use mesh30k_config::Config;
 use mesh30k_config::datadir::DataDir;
 use mesh30k_consensus::raft::GroupSet;
-use mesh30k_core::heartbeat::AgentReport;
 use mesh30k_grid::GridHandle;
-use mesh30k_keys::host_keys::KeyInForce;
+use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_ledger_service::LedgerHandle;
-use mesh30k_ledger_service::foundation::Foundation;
+use mesh30k_membership::duties::{self, BackgroundJobParts};
+use mesh30k_membership::failure_detector;
+use mesh30k_membership::join::{HostProfile, Registrar};
+use mesh30k_membership::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
+use mesh30k_membership::sectors::{LeftBehind, SliStore};
+use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::AcceptError;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_server::Member;
+use mesh30k_tasks::attached::{AttachService, Attached, Tokens};
+use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
+use mesh30k_tasks::{RunningParts, TaskParts};
 use tokio_util::sync::CancellationToken;
 
 use super::NodeError;
-use crate::agents;
-use crate::api::Member;
-use crate::attached::{Attached, Seating, Tokens};
-use crate::checkpoints::{Checkpoints, OWN_FOLDER};
-use crate::duties::{self, DutyParts};
-use crate::health;
-use crate::join::{HostProfile, Registrar};
-use crate::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
-use crate::sectors::{FigureBooks, LeftBehind};
-use crate::tasks::{self, RunningParts, TaskParts};
 
 pub(super) struct MemberParts<'a> {
     pub(super) config: &'a Config,
     pub(super) api: std::net::SocketAddr,
     pub(super) me: NodeId,
     pub(super) identity: Arc<NodeIdentity>,
-    pub(super) groups: &'a GroupSet<RaftRuntime>,
+    pub(super) emulation: Emulation,
     pub(super) harness: Harness,
     pub(super) metrics: Metrics,
     pub(super) grid: Option<GridHandle>,
     pub(super) stop: &'a CancellationToken,
 }
 
-/// Starts what a registered node adds: arrival, sectors, tasks.
+/// Starts the services of a registered node, including event delivery, sectors and tasks.
 pub(super) fn start_member(
-    foundation: &Foundation,
+    base: &BaseServices,
+    groups: &GroupSet<RaftRuntime>,
     data: &DataDir,
     profile: HostProfile,
     parts: MemberParts<'_>,
 ) -> Result<(MeshService, Member), NodeError> {
-    let MemberParts { config, api, me, identity, groups, harness, metrics, grid, stop } = parts;
-    let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
+    let MemberParts { config, api, me, identity, emulation, harness, metrics, grid, stop } = parts;
+    let (ledger, control, roster) = (&base.ledger, &base.control, &base.roster);
     let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
-    let checkpoints = Checkpoints::open(data.path().join(OWN_FOLDER), identity.checkpoint_key());
-    let seating = Seating::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?;
-    let (attached, tokens) = (seating.attached().clone(), Tokens::open(&data.attached(), api)?);
+    let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key());
+    let attach_service = AttachService::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?;
+    let (attached, tokens) = (attach_service.attached().clone(), Tokens::open(&data.attached(), api)?);
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
     let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
     let service = MeshService::start(MeshParts {
@@ -68,19 +69,19 @@ pub(super) fn start_member(
         groups: groups.clone(),
         ledger: Arc::new(ledger.clone()),
         is_left_behind: left_behind(ledger.clone()),
-        books: FigureBooks::open(data.figures()),
+        sli_store: SliStore::open(data.figures()),
         reports: Arc::clone(&reports) as Arc<dyn AgentReports>,
         metrics: metrics.clone(),
     })?;
     let mesh = service.handle().clone();
-    health::start(mesh.sectors(), ledger, data.path(), stop);
-    let arrival = start_arrival(foundation, config, &mesh, host_key.clone(), harness)?;
+    failure_detector::start(mesh.sectors(), ledger, data.path(), stop);
+    let arrival = start_arrival(base, emulation, &mesh, host_key.clone(), harness)?;
     reports.set(arrival.clone());
-    let healer = crate::heal::start(data, ledger, &mesh, &attached, stop)?;
+    let healer = mesh30k_repair::heal::start(data, ledger, &mesh, &attached, stop)?;
     attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
-    serve_events(foundation, &arrival, stop)?;
-    let duties = duties::start(DutyParts {
+    serve_events(base, &arrival, stop)?;
+    let duties = duties::start(BackgroundJobParts {
         me,
         identity: Arc::clone(&identity),
         ledger: ledger.clone(),
@@ -89,7 +90,7 @@ pub(super) fn start_member(
         metrics: metrics.clone(),
         stop: stop.clone(),
     });
-    let tasks = tasks::start(TaskParts {
+    let tasks = mesh30k_tasks::start(TaskParts {
         ledger: ledger.clone(),
         control: control.clone(),
         mesh: mesh.clone(),
@@ -103,15 +104,15 @@ pub(super) fn start_member(
         metrics,
         shutdown: stop.clone(),
     })?;
-    let conflicts = crate::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
-    Ok((service, Member { mesh, arrival, tasks, conflicts, attached, healer, seating, tokens, duties }))
+    let conflicts = mesh30k_repair::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
+    Ok((service, Member { mesh, arrival, tasks, conflicts, attached, healer, attach_service, tokens, duties }))
 }
 
 fn start_arrival(
-    Foundation { ledger, control, roster, .. }: &Foundation,
-    config: &Config,
+    BaseServices { ledger, control, roster, .. }: &BaseServices,
+    environment: Emulation,
     mesh: &MeshHandle,
-    host_key: KeyInForce,
+    host_key: ActiveHostKey,
     harness: Harness,
 ) -> Result<ArrivalHandle, NodeError> {
     let rules_of = ledger.clone();
@@ -124,7 +125,7 @@ fn start_arrival(
         link: Box::new(P2pLink::new(control.clone(), roster.clone())),
         clock: arrival_clock(mesh),
         rules: Arc::new(move || rules_of.read(Rules::read)),
-        environment: agents::environment(&config.agents)?,
+        environment,
         harness,
         metrics: mesh.post().metrics().clone(),
     })?)
@@ -138,9 +139,9 @@ fn arrival_clock(mesh: &MeshHandle) -> ArrivalClock {
     })
 }
 
-/// Brings messages of other nodes, and rules of the ledger, to the arrival thread.
-fn serve_events(foundation: &Foundation, arrival: &ArrivalHandle, stop: &CancellationToken) -> Result<(), AcceptError> {
-    let (ledger, control, roster) = (&foundation.ledger, &foundation.control, &foundation.roster);
+/// Forwards event messages from other nodes, and rule changes from the ledger, to the event delivery thread.
+fn serve_events(base: &BaseServices, arrival: &ArrivalHandle, stop: &CancellationToken) -> Result<(), AcceptError> {
+    let (ledger, control, roster) = (&base.ledger, &base.control, &base.roster);
     let inbox = control.accept(lanes::EVENT)?;
     spawn_restarted(
         "events",
@@ -157,7 +158,8 @@ fn left_behind(ledger: LedgerHandle) -> LeftBehind {
     Arc::new(move || ledger.is_left_behind())
 }
 
-/// The reports of agents, once the arrival thread runs that measures them.
+/// Provides agent reports from the event delivery thread's measurements. There are no reports until that thread has
+/// started.
 struct MeasuredReports {
     running: RunningParts,
     arrival: OnceLock<ArrivalHandle>,
@@ -176,7 +178,7 @@ impl MeasuredReports {
     }
 
     fn set(&self, arrival: ArrivalHandle) {
-        // Set once, right after the thread was started.
+        // This is set once, right after the thread starts.
         let _ = self.arrival.set(arrival);
     }
 }

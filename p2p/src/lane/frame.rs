@@ -1,30 +1,31 @@
-//! The bytes of a lane: `length u32 BE | kind u8 | id u64 BE | body`, where the length counts what follows it.
+//! Lane wire format: `length u32 BE | kind u8 | id u64 BE | body`. The length counts the bytes after the length field.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Bytes before the body.
+/// Size of the frame header.
 pub(crate) const HEADER_BYTES: usize = 13;
-/// Of these, what the length field counts.
+/// Number of header bytes included in the length field.
 const COUNTED_HEADER_BYTES: usize = 9;
-/// Bodies up to this length are copied, so that neighbours share one write and no small body pins a large buffer.
+/// Bodies up to this size are copied. Copying coalesces small frames into one write, and stops a small body from
+/// keeping a large buffer alive.
 const COPIED_BODY_BYTES: usize = 4096;
 
-/// What a frame is.
+/// The frame type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// One way; its id is 0.
+    /// A one-way message, with id 0.
     Notice,
-    /// Wants an answer of the same id.
+    /// A request, which expects a response with the same id.
     Request,
-    /// The answer.
+    /// A successful response.
     Response,
-    /// Instead of an answer: no room.
+    /// An error response: the receiver is overloaded.
     Busy,
-    /// Instead of an answer: a reason in words.
+    /// An error response whose body is a human-readable reason.
     Refused,
-    /// First frame of the accepting side: the stream is served.
+    /// The first frame from the accepting side. It confirms that the stream is being served.
     Ready,
 }
 
@@ -60,7 +61,7 @@ pub(crate) struct Frame {
     pub(crate) body: Bytes,
 }
 
-/// Bytes that are no frame.
+/// Error returned for a malformed frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("frame length {bytes} exceeds the limit of {max}")]
@@ -71,7 +72,7 @@ pub(crate) enum FrameError {
     UnknownKind { kind: u8 },
 }
 
-/// Cuts a byte stream into frames.
+/// Splits a byte stream into frames.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     buffer: BytesMut,
@@ -83,23 +84,23 @@ impl Decoder {
         Self { buffer: BytesMut::new(), max_body_bytes }
     }
 
-    /// Where read bytes are appended.
+    /// Returns the buffer to which incoming bytes are appended.
     pub(crate) fn buffer_mut(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// True between two frames.
+    /// Returns whether no partial frame is buffered.
     pub(crate) fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 
-    /// How many bytes the frame under way still lacks, as far as is known; at least 1.
+    /// Returns a lower bound on the bytes needed to complete the current frame, at least 1.
     pub(crate) fn missing(&self) -> usize {
         let whole = self.length().map_or(HEADER_BYTES, |n| n.saturating_add(4));
         whole.saturating_sub(self.buffer.len()).max(1)
     }
 
-    /// How many bytes the frame under way has, as far as is known.
+    /// Returns the announced length of the current frame, or 0 if it is not known yet.
     pub(crate) fn frame_bytes(&self) -> usize {
         self.length().unwrap_or_default()
     }
@@ -109,7 +110,7 @@ impl Decoder {
         usize::try_from(u32::from_be_bytes(bytes)).ok()
     }
 
-    /// The next whole frame, if it is there. A refused length is refused before its body is waited for.
+    /// Returns the next complete frame, if any. An invalid length is rejected without waiting for the body.
     pub(crate) fn decode(&mut self) -> Result<Option<Frame>, FrameError> {
         let Some(length) = self.length() else { return Ok(None) };
         let max = self.max_body_bytes.saturating_add(COUNTED_HEADER_BYTES);
@@ -142,7 +143,7 @@ impl Decoder {
     }
 }
 
-/// Collects frames to be written together.
+/// Batches frames for writing.
 #[derive(Debug, Default)]
 pub(crate) struct Encoder {
     ready: VecDeque<Bytes>,
@@ -151,7 +152,7 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// Appends a frame. The caller has checked the body against the lane's limit.
+    /// Appends a frame. The caller must check the body against the lane's size limit.
     pub(crate) fn push(&mut self, kind: Kind, id: u64, body: Bytes) {
         let length = u32::try_from(body.len().saturating_add(COUNTED_HEADER_BYTES)).unwrap_or(u32::MAX);
         self.tail.put_u32(length);
@@ -172,12 +173,12 @@ impl Encoder {
         }
     }
 
-    /// Bytes not yet written.
+    /// Returns the number of unwritten bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The next bytes to write.
+    /// Returns the next chunk to write.
     pub(crate) fn chunk(&mut self) -> Option<&Bytes> {
         if self.ready.is_empty() {
             self.seal();
@@ -185,7 +186,7 @@ impl Encoder {
         self.ready.front()
     }
 
-    /// Forgets the first `written` bytes of the chunk.
+    /// Discards the first `written` bytes of the current chunk.
     pub(crate) fn advance(&mut self, written: usize) {
         let Some(front) = self.ready.front_mut() else { return };
         let written = written.min(front.len());
@@ -232,7 +233,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_survive_any_cutting_of_the_stream(frames in frames(), cut in 1_usize..5000) {
+        fn frames_round_trip_with_any_chunking(frames in frames(), cut in 1_usize..5000) {
             let bytes = wire(&frames);
             let mut decoder = Decoder::new(MAX);
             let mut got = Vec::new();
@@ -247,7 +248,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_decoded_or_refused_without_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoder_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let mut decoder = Decoder::new(64);
             decoder.buffer_mut().extend_from_slice(&bytes);
             while let Ok(Some(frame)) = decoder.decode() {
@@ -257,13 +258,13 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_a_frame_are_fixed() {
+    fn frame_encoding_is_stable() {
         let frame = Frame { kind: Kind::Request, id: 0x0102, body: Bytes::from_static(b"hi") };
         assert_eq!(wire(&[frame]), [0, 0, 0, 11, 1, 0, 0, 0, 0, 0, 0, 1, 2, b'h', b'i']);
     }
 
     #[test]
-    fn lengths_and_kinds_are_refused_from_the_first_bytes() {
+    fn rejects_invalid_length_and_kind_early() {
         let refused = |bytes: &[u8]| {
             let mut decoder = Decoder::new(64);
             decoder.buffer_mut().extend_from_slice(bytes);

@@ -1,4 +1,5 @@
-//! All lanes of a node: finds or starts the worker of a (peer, lane), and hands violations to the swarm task.
+//! Shared state of all lanes. It routes each outgoing message to the worker task for its peer and lane, and reports
+//! protocol violations to the swarm task.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -16,22 +17,22 @@ use crate::command::{Command, Report, Violation};
 use crate::counters::{Live, locked};
 use crate::directory::Directory;
 use crate::error::{AcceptError, NotifyError, RequestError};
-use crate::lane::held::HeldBytes;
+use crate::lane::buffer_budget::BufferBudget;
 use crate::lane::inbox::{self, Inbox};
-use crate::quota::Quotas;
-use crate::remote::Standings;
+use crate::rate_limit::RateLimits;
+use crate::remote::PeerClassifier;
 use crate::spawner::{Spawner, TaskKind};
 
-/// (peer, lane) pairs that may have a worker at one time.
+/// Maximum number of concurrent workers, one per (peer, lane).
 const MAX_WORKERS: usize = 4096;
 
-/// Why a frame was not queued.
+/// The reason why a frame was not queued.
 enum Refused {
     Full,
     Closed,
 }
 
-/// Shared by all handles and lane tasks.
+/// The state shared by all handles and lane tasks.
 pub(crate) struct Hub {
     pub(crate) spawner: Spawner,
     pub(crate) streams: libp2p_stream::Control,
@@ -42,10 +43,10 @@ pub(crate) struct Hub {
     pub(crate) shutdown: CancellationToken,
     pub(crate) local: PeerId,
     pub(crate) seed: u64,
-    pub(crate) patience: Duration,
-    pub(crate) standings: Standings,
-    pub(crate) quotas: Quotas,
-    pub(crate) held: HeldBytes,
+    pub(crate) stall_timeout: Duration,
+    pub(crate) classifier: PeerClassifier,
+    pub(crate) rate_limits: RateLimits,
+    pub(crate) held: BufferBudget,
     pub(crate) workers: Mutex<HashMap<(PeerId, &'static str), QueueSender>>,
 }
 
@@ -93,7 +94,8 @@ impl Hub {
         })
     }
 
-    /// Queues under the lock, so that a worker cannot retire between being found and being given work.
+    /// Queues a message, starting a worker if needed. The lock is held throughout, so that the worker cannot exit
+    /// between the lookup and the send.
     fn send(self: &Arc<Self>, peer: PeerId, lane: Lane, outgoing: Outgoing) -> Result<(), Refused> {
         let mut workers = locked(&self.workers);
         if self.directory.is_closed() {
@@ -113,7 +115,7 @@ impl Hub {
         sender.try_send(outgoing).map_err(|_| Refused::Full)
     }
 
-    /// Ends a worker that has nothing to do; false when work came in meanwhile.
+    /// Removes an idle worker. Returns `false` if new work has arrived in the meantime.
     pub(crate) fn retire(&self, peer: PeerId, lane: Lane, receiver: &QueueReceiver) -> bool {
         let mut workers = locked(&self.workers);
         if !receiver.is_empty() {
@@ -138,22 +140,22 @@ impl Hub {
         Ok(inbox)
     }
 
-    /// Counts a violation and tells the swarm task, which decides what follows.
+    /// Counts a violation and reports it to the swarm task, which decides on the penalty.
     pub(crate) fn report(&self, peer: PeerId, violation: Violation) {
         let node = &self.counters.node;
         match violation {
             Violation::Garbage => node.garbage_frames.one(),
             Violation::Unexpected => node.unexpected_frames.one(),
-            Violation::Misconduct => node.misconduct.one(),
-            // Counted by the swarm task: a peer that was killed in the middle of a frame did nothing wrong, and one that stalls does so on
-            // all its streams.
+            Violation::Misbehaviour => node.misbehaviour.one(),
+            // The swarm task filters these two before counting them. A frame cut off by a lost connection is not a
+            // violation. A stalled peer is reported once per stream but must be counted only once.
             Violation::Truncated | Violation::Stalled => {}
         }
-        // When the queue of reports is full, the swarm task has enough to act on.
+        // If the queue is full, drop the report. The swarm task already has enough reports to act on.
         let _ = self.reports.try_send(Report { peer, violation });
     }
 
-    /// Ends all workers; their pending requests fail.
+    /// Stops all workers and fails their pending requests.
     pub(crate) fn close(&self) {
         self.directory.close();
         locked(&self.workers).clear();

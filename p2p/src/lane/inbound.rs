@@ -1,4 +1,4 @@
-//! The serving side of a lane: accepts streams, reads frames into the inbox, writes answers back.
+//! The server side of a lane: accepts streams, reads frames into the inbox and writes responses.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -14,56 +14,61 @@ use libp2p::{PeerId, Stream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::buffer_budget::BufferReservation;
 use super::frame::{Frame, Kind};
-use super::held::Hold;
 use super::hub::Hub;
-use super::inbox::Feeder;
+use super::inbox::InboxSender;
 use super::link::{Link, LinkError};
 use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES};
 use crate::address_prefix::AddressPrefix;
 use crate::command::Violation;
 use crate::counters::{LiveLane, locked};
 use crate::directory::Reach;
-use crate::quota::{OverQuota, Pass, Quota};
+use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::Remote;
 use crate::spawner::TaskKind;
 
-/// Streams of one lane a peer may have open: one, and some more while old ones are being noticed as dead.
+/// Maximum number of open streams per (peer, lane). Only one is needed. The extra slots allow for dead streams that
+/// have not been detected yet.
 const MAX_STREAMS_PER_PEER: usize = 4;
-/// How long a stream may wait for its peer to be verified.
+/// Timeout for the peer of a new inbound stream to complete the identify protocol.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Steps before other tasks of the thread get a turn.
+/// Number of loop iterations after which the task yields.
 const BUDGET_STEPS: u32 = 64;
 
-/// What came in on a lane.
+/// A request or a notice (a one-way message) received on a lane.
 #[derive(Debug)]
 pub struct Inbound {
-    /// Who sent it; authenticated by the connection.
+    /// The sender, authenticated by the connection.
     pub peer: PeerId,
     pub body: Bytes,
-    /// The way back; `None` for a notice.
+    /// The handle for responding, or `None` for a notice.
     pub reply: Option<Reply>,
     pub(super) remote: Remote,
     source: Arc<Source>,
 }
 
 impl Inbound {
-    /// Counts this message against a quota. Keep the pass until the work it means is done.
+    /// Applies a rate limit to this message. Hold the returned permit until the message has been processed.
     ///
     /// # Errors
-    /// [`OverQuota`], a sentence for who sent it.
-    pub fn admit(&self, quota: &Quota) -> Result<Pass, OverQuota> {
-        self.source.hub.quotas.admit(quota, self.remote).inspect_err(|_| self.source.counters.over_quota.one())
+    /// Returns [`RateLimitError`], whose message is suitable for the sender.
+    pub fn admit(&self, rate_limit: &RateLimit) -> Result<Permit, RateLimitError> {
+        self.source
+            .hub
+            .rate_limits
+            .admit(rate_limit, self.remote)
+            .inspect_err(|_| self.source.counters.rate_limited.one())
     }
 
-    /// Holds it against the peer that it sent something which nobody sends who means well. Three times in a minute, and it is disconnected
-    /// and refused for a while.
+    /// Reports the sender for misbehaviour. Use this only for messages that an honest peer would never send. Three
+    /// reports within a minute disconnect and temporarily ban the peer.
     pub fn blame(&self) {
-        self.source.hub.report(self.peer, Violation::Misconduct);
+        self.source.hub.report(self.peer, Violation::Misbehaviour);
     }
 }
 
-/// What all frames of a stream have in common.
+/// Context shared by all frames of a stream.
 struct Source {
     hub: Arc<Hub>,
     lane: Lane,
@@ -76,16 +81,17 @@ impl fmt::Debug for Source {
     }
 }
 
-/// What is written back for a request.
+/// A response waiting to be written.
 #[derive(Debug)]
 enum Response {
-    /// It has its room until it is written.
-    Body(Bytes, Hold),
+    /// A successful response. It holds a buffer reservation until it is written.
+    Body(Bytes, BufferReservation),
     Refused(String),
     Busy,
 }
 
-/// The way back of a request. Dropping it answers with a refusal, so that nobody waits in vain.
+/// The handle for responding to a request. Dropping it sends a refusal, so that the requester does not wait for its
+/// timeout.
 #[derive(Debug)]
 pub struct Reply {
     id: u64,
@@ -95,13 +101,18 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Answers. A body the lane does not carry becomes a refusal that says so; one for which there is no room, since the peer does not read
-    /// those it has, becomes a Busy. The caller may be gone; that shows nowhere, as it would not if the answer were lost on the way.
+    /// Sends a response. Delivery is not confirmed, and the requester may already be gone.
+    ///
+    /// If the body exceeds the lane's limit, a refusal is sent instead. If the peer has too many unread responses,
+    /// `Busy` is sent instead.
     pub fn send(mut self, body: Bytes) {
         let Source { hub, lane, counters } = &*self.source;
         let max = lane.max_body_bytes();
         let response = if body.len() > max {
-            Response::Refused(format!("answer of {} bytes exceeds the {max} bytes lane {lane} carries", body.len()))
+            Response::Refused(format!(
+                "response of {} bytes exceeds the limit of {max} bytes on lane {lane}",
+                body.len()
+            ))
         } else if let Some(hold) = hub.held.hold(&self.remote, body.len()) {
             Response::Body(body, hold)
         } else {
@@ -111,12 +122,12 @@ impl Reply {
         self.answer(response);
     }
 
-    /// Refuses, in at most [`MAX_REASON_BYTES`] bytes of words.
+    /// Refuses the request with a human-readable reason, truncated to [`MAX_REASON_BYTES`] bytes.
     pub fn refuse(mut self, reason: &str) {
         self.answer(Response::Refused(reason.to_owned()));
     }
 
-    /// Never finds the channel full: it has room for all requests in flight.
+    /// Queues the response. The channel is never full, because it has capacity for all in-flight requests.
     fn answer(&mut self, response: Response) {
         if let Some(back) = self.back.take() {
             let _ = back.try_send((self.id, response));
@@ -126,25 +137,25 @@ impl Reply {
 
 impl Drop for Reply {
     fn drop(&mut self) {
-        self.answer(Response::Refused("no answer was given".to_owned()));
+        self.answer(Response::Refused("the request was dropped without a response".to_owned()));
     }
 }
 
-/// What the streams of one peer share.
+/// State shared by all streams of one peer.
 #[derive(Default)]
 struct OfPeer {
     streams: usize,
     in_inbox: Arc<AtomicUsize>,
 }
 
-/// Open streams by peer.
+/// Maps each peer to the shared state of its open streams.
 type Open = Arc<Mutex<HashMap<PeerId, OfPeer>>>;
 
-/// One open stream's place among those of its peer.
+/// A guard that counts one open stream towards its peer's limit until it is dropped.
 struct Slot {
     open: Open,
     peer: PeerId,
-    /// Frames of the peer that wait in the inbox.
+    /// Number of the peer's frames in the inbox.
     in_inbox: Arc<AtomicUsize>,
 }
 
@@ -172,8 +183,14 @@ impl Drop for Slot {
     }
 }
 
-/// Accepts and spawns, nothing else: a stream that finds the acceptor busy is dropped by `libp2p_stream`.
-pub(crate) async fn acceptor(hub: Arc<Hub>, lane: Lane, mut incoming: libp2p_stream::IncomingStreams, feeder: Feeder) {
+/// Accepts streams and spawns a task for each. It must do no other work, because `libp2p_stream` drops streams that
+/// arrive while the acceptor is busy.
+pub(crate) async fn acceptor(
+    hub: Arc<Hub>,
+    lane: Lane,
+    mut incoming: libp2p_stream::IncomingStreams,
+    feeder: InboxSender,
+) {
     let open = Open::default();
     let counters = hub.counters.lane(lane.name());
     let source = Arc::new(Source { hub: Arc::clone(&hub), lane, counters: Arc::clone(&counters) });
@@ -207,18 +224,19 @@ enum Step {
 struct Server {
     source: Arc<Source>,
     peer: PeerId,
-    feeder: Feeder,
+    feeder: InboxSender,
     slot: Slot,
 }
 
-/// Answers on their way out.
+/// The outgoing responses of one stream.
 struct Answers {
     responses: mpsc::Receiver<(u64, Response)>,
     batch: Vec<(u64, Response)>,
-    /// What the stream has no room for yet.
+    /// Responses waiting for space in the write buffer.
     waiting: VecDeque<(u64, Response)>,
-    /// Room of the answer that was written last: what was before it has left, or nearly so.
-    last: Option<Hold>,
+    /// Buffer reservation of the last response written. Earlier reservations are released, because their data has left
+    /// the write buffer or is about to.
+    last: Option<BufferReservation>,
     in_flight: usize,
 }
 
@@ -234,8 +252,8 @@ impl Server {
             return;
         }
         let prefix = hub.directory.prefix(&self.peer);
-        let link = Link::new(stream, lane.max_request_bytes(), hub.patience);
-        let link = link.with_room(hub.held.clone(), self.remote(prefix));
+        let link = Link::new(stream, lane.max_request_bytes(), hub.stall_timeout);
+        let link = link.with_budget(hub.held.clone(), self.remote(prefix));
         let error = self.serve(link, prefix).await;
         let shown = error.as_ref().map(tracing::field::display);
         tracing::debug!(peer = %self.peer, %lane, error = shown, "inbound stream ended");
@@ -243,18 +261,18 @@ impl Server {
             Some(LinkError::Garbage(_)) => hub.report(self.peer, Violation::Garbage),
             Some(LinkError::Truncated) => hub.report(self.peer, Violation::Truncated),
             Some(LinkError::Stalled) => hub.report(self.peer, Violation::Stalled),
-            Some(LinkError::NoRoom { .. }) => counters.inbox_dropped.one(),
+            Some(LinkError::OverBudget { .. }) => counters.inbox_dropped.one(),
             _ => {}
         }
     }
 
-    /// The peer as it stands now.
+    /// Returns the remote peer with its current class.
     fn remote(&self, prefix: AddressPrefix) -> Remote {
-        Remote { peer: self.peer, prefix, standing: self.source.hub.standings.of(&self.peer) }
+        Remote { peer: self.peer, prefix, class: self.source.hub.classifier.of(&self.peer) }
     }
 
-    /// Reads and answers until the stream ends; `None` when nobody serves the lane any more or the peer broke a rule
-    /// that was reported here.
+    /// Serves the stream until it ends. Returns `None` if the inbox was dropped or a violation has already been
+    /// reported.
     async fn serve(&self, mut link: Link<Stream>, prefix: AddressPrefix) -> Option<LinkError> {
         let (back, responses) = mpsc::channel(MAX_IN_FLIGHT);
         let mut answers = Answers { responses, batch: Vec::new(), waiting: VecDeque::new(), last: None, in_flight: 0 };
@@ -265,7 +283,7 @@ impl Server {
                 Step::Closed => return None,
                 Step::Ended(error) => return Some(error),
                 Step::Responses => {
-                    while link.has_room()
+                    while link.has_capacity()
                         && let Some((id, response)) = answers.waiting.pop_front()
                     {
                         answers.in_flight = answers.in_flight.saturating_sub(1);
@@ -286,7 +304,8 @@ impl Server {
         }
     }
 
-    /// Writes what there is, then waits for answers or frames; while the peer does not read, it gets nothing more and is not listened to.
+    /// Writes pending data, then waits for a response or an incoming frame. While the write buffer is full, neither is
+    /// processed, which applies backpressure to the peer.
     async fn step(&self, link: &mut Link<Stream>, answers: &mut Answers) -> Step {
         poll_fn(|cx| {
             match link.poll_drain(cx) {
@@ -294,7 +313,7 @@ impl Server {
                 Poll::Ready(Ok(())) => answers.last = None,
                 Poll::Pending => {}
             }
-            if !link.has_room() {
+            if !link.has_capacity() {
                 return Poll::Pending;
             }
             if !answers.waiting.is_empty() {
@@ -313,7 +332,7 @@ impl Server {
         .await
     }
 
-    fn write(&self, link: &mut Link<Stream>, id: u64, response: Response) -> Option<Hold> {
+    fn write(&self, link: &mut Link<Stream>, id: u64, response: Response) -> Option<BufferReservation> {
         let (kind, body, hold) = match response {
             Response::Body(body, hold) => (Kind::Response, body, Some(hold)),
             Response::Refused(reason) => {
@@ -329,7 +348,7 @@ impl Server {
         hold
     }
 
-    /// Puts a frame into the inbox; false when it is out of place.
+    /// Delivers a frame to the inbox. Returns `false` if the frame kind is unexpected.
     fn take_in(
         &self,
         link: &mut Link<Stream>,
@@ -346,11 +365,15 @@ impl Server {
             Kind::Request => true,
             Kind::Response | Kind::Busy | Kind::Refused | Kind::Ready => return false,
         };
-        if remote.standing < lane.from() {
-            // Who has just registered may be known to others before it is known here: no fault in it.
+        if remote.class < lane.from() {
+            // This is not a violation: the peer may have just registered, and this node may not know yet.
             counters.not_admitted.one();
             if is_request {
-                link.push(Kind::Refused, frame.id, Bytes::from(format!("lane {lane} is for {}", lane.from())));
+                link.push(
+                    Kind::Refused,
+                    frame.id,
+                    Bytes::from(format!("lane {lane} is restricted to {}", lane.from())),
+                );
             }
             return true;
         }
@@ -368,7 +391,7 @@ impl Server {
             None => {}
             Some(mut inbound) => match inbound.reply.as_mut() {
                 Some(reply) => {
-                    // Disarmed, or it would answer a second time.
+                    // Disarm the reply, so that dropping it does not send a second response.
                     reply.back = None;
                     counters.busy_answers.one();
                     link.push(Kind::Busy, frame.id, Bytes::new());

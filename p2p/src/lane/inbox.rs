@@ -1,4 +1,4 @@
-//! The bounded way from the streams of a lane to whoever serves it.
+//! The bounded queue from a lane's inbound streams to the application.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use tokio::sync::mpsc;
 use super::inbound::Inbound;
 use super::queue::Budget;
 use super::{INBOX_FRAMES, Lane};
-use crate::remote::Standing;
+use crate::remote::PeerClass;
 
-/// Of the inbox, what one peer may fill: a noisy one leaves room for the others.
+/// Maximum inbox frames per peer, so that one noisy peer cannot starve the others.
 const INBOX_FRAMES_PER_PEER: usize = INBOX_FRAMES / 2;
-/// A stranger may fill less, and all of them together half of it.
-const INBOX_FRAMES_PER_STRANGER: usize = INBOX_FRAMES / 8;
-const INBOX_FRAMES_OF_STRANGERS: usize = INBOX_FRAMES / 2;
+/// Maximum number of inbox frames for one unregistered peer.
+const INBOX_FRAMES_PER_UNREGISTERED: usize = INBOX_FRAMES / 8;
+const INBOX_FRAMES_ALL_UNREGISTERED: usize = INBOX_FRAMES / 2;
 
-/// The receiving end of a served lane. Dropping it ends the service.
+/// The receiving end of a lane. Dropping it stops serving the lane.
 #[derive(Debug)]
 pub struct Inbox {
     receiver: mpsc::Receiver<Queued>,
@@ -27,30 +27,30 @@ pub struct Inbox {
 #[derive(Debug)]
 struct Queued {
     inbound: Inbound,
-    /// Given back once this is taken out.
-    _place: Place,
+    /// Released when the frame is dequeued.
+    _place: InboxSlot,
 }
 
-/// Frames and bytes that some peers share.
+/// The frame and byte budget of a class of peers.
 #[derive(Clone, Debug)]
-struct Room {
+struct ClassBudget {
     frames: Budget,
     bytes: Budget,
 }
 
-/// A frame's part of a room, given back when dropped.
+/// One frame's share of a budget, released on drop.
 #[derive(Debug)]
-struct Taken {
-    room: Room,
+struct BudgetShare {
+    room: ClassBudget,
     bytes: usize,
 }
 
-impl Room {
+impl ClassBudget {
     fn new(frames: usize, bytes: usize) -> Self {
         Self { frames: Budget::new(frames), bytes: Budget::new(bytes) }
     }
 
-    fn take(&self, bytes: usize) -> Option<Taken> {
+    fn take(&self, bytes: usize) -> Option<BudgetShare> {
         if !self.frames.take(1) {
             return None;
         }
@@ -58,91 +58,94 @@ impl Room {
             self.frames.give_back(1);
             return None;
         }
-        Some(Taken { room: self.clone(), bytes })
+        Some(BudgetShare { room: self.clone(), bytes })
     }
 }
 
-impl Drop for Taken {
+impl Drop for BudgetShare {
     fn drop(&mut self) {
         self.room.frames.give_back(1);
         self.room.bytes.give_back(self.bytes);
     }
 }
 
-/// What a frame takes of an inbox, given back with it.
+/// All budget shares held by one queued frame, released on drop.
 #[derive(Debug)]
-struct Place {
-    _taken: (Taken, Option<Taken>),
+struct InboxSlot {
+    _taken: (BudgetShare, Option<BudgetShare>),
     of_peer: Arc<AtomicUsize>,
 }
 
-impl Place {
-    fn take(feeder: &Feeder, standing: Standing, bytes: usize, of_peer: &Arc<AtomicUsize>) -> Option<Self> {
-        let frames_max = if standing == Standing::Stranger { INBOX_FRAMES_PER_STRANGER } else { INBOX_FRAMES_PER_PEER };
+impl InboxSlot {
+    fn take(feeder: &InboxSender, class: PeerClass, bytes: usize, of_peer: &Arc<AtomicUsize>) -> Option<Self> {
+        let frames_max =
+            if class == PeerClass::Unregistered { INBOX_FRAMES_PER_UNREGISTERED } else { INBOX_FRAMES_PER_PEER };
         if of_peer.load(Ordering::Acquire) >= frames_max {
             return None;
         }
-        let taken = match standing {
-            Standing::Validator => (feeder.validators.take(bytes)?, None),
-            Standing::Member => (feeder.others.take(bytes)?, None),
-            Standing::Stranger => (feeder.strangers.take(bytes)?, Some(feeder.others.take(bytes)?)),
+        let taken = match class {
+            PeerClass::Validator => (feeder.validators.take(bytes)?, None),
+            PeerClass::Member => (feeder.others.take(bytes)?, None),
+            PeerClass::Unregistered => (feeder.unregistered_peers.take(bytes)?, Some(feeder.others.take(bytes)?)),
         };
         of_peer.fetch_add(1, Ordering::AcqRel);
         Some(Self { _taken: taken, of_peer: Arc::clone(of_peer) })
     }
 }
 
-impl Drop for Place {
+impl Drop for InboxSlot {
     fn drop(&mut self) {
         self.of_peer.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-/// The filling end of an inbox.
+/// The sending end of an inbox.
 #[derive(Clone)]
-pub(crate) struct Feeder {
+pub(crate) struct InboxSender {
     sender: mpsc::Sender<Queued>,
-    /// Apart from the others: to become a member costs only a puzzle.
-    validators: Room,
-    others: Room,
-    /// The part of `others` that strangers may fill.
-    strangers: Room,
+    /// A separate budget for validators. Registering an ordinary node costs only a proof of work, so a Sybil attack
+    /// could exhaust the shared budget.
+    validators: ClassBudget,
+    others: ClassBudget,
+    /// The part of `others` that unregistered peers may use.
+    unregistered_peers: ClassBudget,
 }
 
-pub(crate) fn inbox(lane: Lane) -> (Inbox, Feeder) {
+pub(crate) fn inbox(lane: Lane) -> (Inbox, InboxSender) {
     let (sender, receiver) = mpsc::channel(2 * INBOX_FRAMES);
-    let room = || Room::new(INBOX_FRAMES, lane.queue_bytes().saturating_mul(2));
-    let strangers = Room::new(INBOX_FRAMES_OF_STRANGERS, lane.queue_bytes());
-    (Inbox { receiver }, Feeder { sender, validators: room(), others: room(), strangers })
+    let room = || ClassBudget::new(INBOX_FRAMES, lane.queue_bytes().saturating_mul(2));
+    let unregistered_peers = ClassBudget::new(INBOX_FRAMES_ALL_UNREGISTERED, lane.queue_bytes());
+    (Inbox { receiver }, InboxSender { sender, validators: room(), others: room(), unregistered_peers })
 }
 
 impl Inbox {
-    /// The next frame; `None` once the node was shut down.
+    /// Receives the next message. Returns `None` once the node has shut down.
     pub async fn recv(&mut self) -> Option<Inbound> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }
 
-    /// As [`Self::recv`], for hand-written loops.
+    /// The polling version of [`Self::recv`].
     pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<Inbound>> {
         let queued = ready!(self.receiver.poll_recv(cx));
         Poll::Ready(queued.map(|queued| queued.inbound))
     }
 
-    /// The next frame if it is there.
+    /// Returns the next message if one is queued.
     pub fn try_recv(&mut self) -> Option<Inbound> {
         self.receiver.try_recv().ok().map(|queued| queued.inbound)
     }
 
-    /// As [`Self::recv`], for threads outside the runtime.
+    /// The blocking version of [`Self::recv`], for threads outside the runtime.
     pub fn blocking_recv(&mut self) -> Option<Inbound> {
         self.receiver.blocking_recv().map(|queued| queued.inbound)
     }
 }
 
-impl Feeder {
-    /// Puts a frame into the inbox; what comes back had no room. `of_peer` counts what waits of the same peer.
+impl InboxSender {
+    /// Tries to queue a message. Returns the message back if the inbox is full. `of_peer` counts the peer's queued
+    /// frames.
     pub(super) fn refused(&self, inbound: Inbound, of_peer: &Arc<AtomicUsize>) -> Option<Inbound> {
-        let Some(place) = Place::take(self, inbound.remote.standing, inbound.body.len(), of_peer) else {
+        let Some(place) = InboxSlot::take(self, inbound.remote.class, inbound.body.len(), of_peer) else {
             return Some(inbound);
         };
         let refused = self.sender.try_send(Queued { inbound, _place: place }).err()?;
@@ -163,15 +166,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_who_fill_an_inbox_leave_validators_their_room() {
+    fn members_cannot_exhaust_validator_inbox_capacity() {
         let (_inbox, feeder) = inbox(Lane::TX);
         for bytes in [1, Lane::TX.queue_bytes()] {
-            let take = |standing| Place::take(&feeder, standing, bytes, &Arc::default());
-            let held: Vec<Place> = std::iter::from_fn(|| take(Standing::Member)).collect();
-            assert!(take(Standing::Stranger).is_none() && take(Standing::Validator).is_some());
+            let take = |class| InboxSlot::take(&feeder, class, bytes, &Arc::default());
+            let held: Vec<InboxSlot> = std::iter::from_fn(|| take(PeerClass::Member)).collect();
+            assert!(take(PeerClass::Unregistered).is_none() && take(PeerClass::Validator).is_some());
             assert!(held.len() < feeder.sender.max_capacity());
             drop(held);
-            assert!(take(Standing::Stranger).is_some());
+            assert!(take(PeerClass::Unregistered).is_some());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One stream cut into frames, both directions polled from one task so that neither can hold up the other.
+//! A framed stream. One task polls both directions, so that neither can block the other.
 
 use std::io;
 use std::pin::Pin;
@@ -8,37 +8,38 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{AsyncRead, AsyncWrite};
 
+use super::buffer_budget::{BufferBudget, BufferReservation};
 use super::frame::{Decoder, Encoder, Frame, FrameError, Kind};
-use super::held::{HeldBytes, Hold};
-use super::patience::Patience;
+use super::stall_timer::StallTimer;
 use crate::remote::Remote;
 
-/// While more than this waits to be written, nothing more is taken in: the peer is made to wait, not our memory.
+/// Write buffer high watermark. Above it, no new work is accepted. This backpressure bounds memory use.
 pub(crate) const HIGH_WATER_BYTES: usize = 64 << 10;
-/// Least and most bytes read at once. A peer's announced length alone never allocates more than the latter.
+/// Bounds on the size of one read. The buffer grows only as data arrives, so announcing a large frame cannot force a
+/// large allocation.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 16 << 10;
 
-/// A frame larger than this needs room here before its body is read.
+/// Frames above this size need a buffer reservation before their body is read.
 const SMALL_FRAME_BYTES: usize = 64 << 10;
-/// A large frame has so much more time to come than a small one.
+/// Minimum assumed bandwidth. The frame timeout is extended by the frame's transfer time at this rate.
 const SLOWEST_BYTES_PER_S: usize = 64 << 10;
 
-/// Why a stream ended.
+/// The reason why a stream ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     #[error("stream failed")]
     Io(#[source] io::Error),
     #[error("stream ended between frames")]
     Ended,
-    #[error("stream ended within a frame")]
+    #[error("stream ended in the middle of a frame")]
     Truncated,
-    #[error("bytes are no frame")]
+    #[error("malformed frame")]
     Garbage(#[source] FrameError),
-    #[error("the peer reads nothing, or does not finish its frame")]
+    #[error("the peer stopped reading or did not finish its frame")]
     Stalled,
-    #[error("no room for a frame of {bytes} bytes of this peer")]
-    NoRoom { bytes: usize },
+    #[error("frame of {bytes} bytes exceeds the peer's remaining buffer budget")]
+    OverBudget { bytes: usize },
 }
 
 /// A framed stream.
@@ -47,17 +48,18 @@ pub(crate) struct Link<S> {
     decoder: Decoder,
     encoder: Encoder,
     unflushed: bool,
-    /// Where room for large frames comes from, and for whom; without, they are answers that were asked for.
-    room: Option<(HeldBytes, Remote)>,
-    hold: Option<Hold>,
-    patience: Duration,
-    until_written: Patience,
-    until_framed: Patience,
+    /// The budget and the peer to charge for large incoming frames. `None` on outbound streams, because they receive
+    /// only responses to this node's requests.
+    room: Option<(BufferBudget, Remote)>,
+    hold: Option<BufferReservation>,
+    stall_timeout: Duration,
+    until_written: StallTimer,
+    until_framed: StallTimer,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
-    /// `patience`: how long the peer may take not one byte of what waits for it, and how long a small frame of its own may take to come.
-    pub(crate) fn new(stream: S, max_body_bytes: usize, patience: Duration) -> Self {
+    /// Wraps a stream. `stall_timeout` limits both the time without write progress and the time to receive a small frame.
+    pub(crate) fn new(stream: S, max_body_bytes: usize, stall_timeout: Duration) -> Self {
         Self {
             stream,
             decoder: Decoder::new(max_body_bytes),
@@ -65,14 +67,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             unflushed: false,
             room: None,
             hold: None,
-            patience,
-            until_written: Patience::default(),
-            until_framed: Patience::default(),
+            stall_timeout,
+            until_written: StallTimer::default(),
+            until_framed: StallTimer::default(),
         }
     }
 
-    /// The same, for frames that nobody here asked for.
-    pub(crate) fn with_room(self, held: HeldBytes, remote: Remote) -> Self {
+    /// Charges large incoming frames to the peer's buffer budget. Used for streams that carry unsolicited frames.
+    pub(crate) fn with_budget(self, held: BufferBudget, remote: Remote) -> Self {
         Self { room: Some((held, remote)), ..self }
     }
 
@@ -80,19 +82,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         self.encoder.push(kind, id, body);
     }
 
-    /// True while more may be taken in.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Returns whether the write buffer is below the high watermark.
+    pub(crate) fn has_capacity(&self) -> bool {
         self.encoder.bytes() < HIGH_WATER_BYTES
     }
 
-    /// Writes and flushes what was pushed; ready when nothing is left, or the peer takes nothing any more.
+    /// Writes and flushes the queued frames. Completes when all are written, or fails if the peer stops reading.
     pub(crate) fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), LinkError>> {
         match self.poll_write_all(cx) {
             Poll::Ready(written) => {
                 self.until_written.renew();
                 Poll::Ready(written.map_err(LinkError::Io))
             }
-            Poll::Pending if self.until_written.poll_is_over(cx, self.patience) => Poll::Ready(Err(LinkError::Stalled)),
+            Poll::Pending if self.until_written.poll_is_over(cx, self.stall_timeout) => {
+                Poll::Ready(Err(LinkError::Stalled))
+            }
             Poll::Pending => Poll::Pending,
         }
     }
@@ -114,7 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// The next frame.
+    /// Polls for the next frame.
     pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Frame, LinkError>> {
         loop {
             match self.decoder.decode() {
@@ -126,8 +130,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 Ok(None) => {}
                 Err(error) => return Poll::Ready(Err(LinkError::Garbage(error))),
             }
-            if !self.has_room_for_frame() {
-                return Poll::Ready(Err(LinkError::NoRoom { bytes: self.decoder.frame_bytes() }));
+            if !self.reserve_for_frame() {
+                return Poll::Ready(Err(LinkError::OverBudget { bytes: self.decoder.frame_bytes() }));
             }
             let want = self.decoder.missing().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let buffer = self.decoder.buffer_mut();
@@ -142,7 +146,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             buffer.truncate(start.saturating_add(got));
             if read.is_pending() && !self.decoder.is_empty() {
                 let more_s = self.decoder.frame_bytes() / SLOWEST_BYTES_PER_S;
-                let span = self.patience.saturating_add(Duration::from_secs(u64::try_from(more_s).unwrap_or(u64::MAX)));
+                let span =
+                    self.stall_timeout.saturating_add(Duration::from_secs(u64::try_from(more_s).unwrap_or(u64::MAX)));
                 if self.until_framed.poll_is_over(cx, span) {
                     return Poll::Ready(Err(LinkError::Stalled));
                 }
@@ -158,8 +163,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
 }
 
 impl<S> Link<S> {
-    /// Takes room for a large frame once its length is known.
-    fn has_room_for_frame(&mut self) -> bool {
+    /// Reserves buffer space for a large frame once its length is known. Returns `false` if the budget is exhausted.
+    fn reserve_for_frame(&mut self) -> bool {
         let bytes = self.decoder.frame_bytes();
         let Some((held, remote)) = self.room.as_ref().filter(|_| bytes > SMALL_FRAME_BYTES && self.hold.is_none())
         else {
@@ -176,13 +181,13 @@ mod tests {
     use futures::future::poll_fn;
     use tokio_util::compat::TokioAsyncReadCompatExt;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
     #[tokio::test]
-    async fn large_and_small_frames_pass_a_narrow_pipe_in_order() {
+    async fn frames_keep_order_through_small_pipe() {
         let (left, right) = tokio::io::duplex(300);
         let (mut left, mut right) =
-            (Link::new(left.compat(), 1 << 20, PATIENCE), Link::new(right.compat(), 1 << 20, PATIENCE));
+            (Link::new(left.compat(), 1 << 20, TIMEOUT), Link::new(right.compat(), 1 << 20, TIMEOUT));
         let sizes = [0_usize, 1, 5000, 100_000, 3, 1 << 20];
         for (id, size) in (0_u64..).zip(sizes) {
             left.push(Kind::Request, id, Bytes::from(vec![1; size]));
@@ -198,21 +203,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_within_a_frame_is_told_from_an_end_between_frames() {
+    async fn distinguishes_truncation_from_clean_end() {
         let (mut left, right) = tokio::io::duplex(300);
         tokio::io::AsyncWriteExt::write_all(&mut left, &[0, 0, 0, 20, 1]).await.unwrap();
         drop(left);
-        let mut right = Link::new(right.compat(), 100, PATIENCE);
+        let mut right = Link::new(right.compat(), 100, TIMEOUT);
         assert!(matches!(poll_fn(|cx| right.poll_frame(cx)).await, Err(LinkError::Truncated)));
 
         let (left, right) = tokio::io::duplex(300);
         drop(left);
-        let mut right = Link::new(right.compat(), 100, PATIENCE);
+        let mut right = Link::new(right.compat(), 100, TIMEOUT);
         assert!(matches!(poll_fn(|cx| right.poll_frame(cx)).await, Err(LinkError::Ended)));
     }
 
     #[tokio::test]
-    async fn who_reads_nothing_or_finishes_no_frame_is_given_up() {
+    async fn stalled_reader_or_writer_times_out() {
         let (silent, right) = tokio::io::duplex(300);
         let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(20));
         link.push(Kind::Response, 1, Bytes::from(vec![1; 1_000]));

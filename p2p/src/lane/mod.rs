@@ -1,17 +1,30 @@
-//! Lanes: request/response and one-way notices over long-lived streams.
+//! Lanes: request-response and one-way messaging over long-lived streams.
 //!
-//! One outbound stream per (peer, lane), opened when first needed and reopened after a failure; whoever serves a lane
-//! gets an [`Inbox`]. Order holds within one stream only.
+//! A lane is a named libp2p stream protocol with its own size limits and queues, so bulk traffic on one lane does not
+//! delay urgent traffic on another.
+//!
+//! # Data flow
+//!
+//! - Sending: the hub queues each message for the worker of its (peer, lane). The worker opens one outbound stream on
+//!   first use, reopens it after a failure and matches responses to requests by id.
+//! - Receiving: an acceptor spawns a task for each inbound stream. The task puts [`Inbound`] messages into the lane's
+//!   [`Inbox`] and writes the responses sent through [`Reply`].
+//!
+//! # Invariants
+//!
+//! - Order is preserved only within one stream. Responses may arrive in any order.
+//! - Queues are bounded in frames and in bytes. When an inbox is full, requests receive `Busy` and notices are dropped.
+//! - Messages are never resent automatically.
 
+pub(crate) mod buffer_budget;
 pub(crate) mod frame;
-pub(crate) mod held;
 pub(crate) mod hub;
 pub(crate) mod inbound;
 pub(crate) mod inbox;
 pub(crate) mod link;
 pub(crate) mod outbound;
-mod patience;
 pub(crate) mod queue;
+mod stall_timer;
 
 use std::fmt;
 
@@ -20,102 +33,103 @@ use libp2p::StreamProtocol;
 pub use inbound::{Inbound, Reply};
 pub use inbox::Inbox;
 
-use crate::remote::Standing;
+use crate::remote::PeerClass;
 
-/// Frames one (peer, lane) pair may have waiting to be written.
+/// Capacity of the send queue of each (peer, lane), in frames.
 pub const OUTBOUND_QUEUE_FRAMES: usize = 1024;
-/// Requests of one (peer, lane) pair that may wait for their answers, at either end.
+/// Maximum in-flight requests per (peer, lane), enforced at both ends.
 pub const MAX_IN_FLIGHT: usize = 256;
-/// Frames that may wait in the inbox of a served lane from all validators together, and as many from all others.
+/// Capacity of a lane's inbox, in frames. Validators share one budget of this size, and all other peers share another.
 pub const INBOX_FRAMES: usize = 1024;
-/// Bytes a queue or inbox may hold; a lane of larger frames may hold two of them.
+/// Byte budget of a queue or inbox. If two maximum-size frames of a lane exceed it, that lane's budget is their size
+/// instead.
 pub const QUEUE_BYTES: usize = 4 << 20;
-/// Longest reason a refusal carries, in bytes.
+/// Maximum length of a refusal reason, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 
 const MIB: usize = 1 << 20;
 
-/// A stream protocol "/mesh30k/&lt;name&gt;/1", its limits, and for whom it is.
+/// A stream protocol named `/mesh30k/<name>/1`. It defines size limits and the minimum peer class for senders.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lane {
     name: &'static str,
     max_body_bytes: usize,
     max_request_bytes: usize,
-    from: Standing,
+    from: PeerClass,
 }
 
 impl Lane {
     /// Votes and heartbeats of all Raft groups.
     pub const RAFT: Self = Self::new("raft");
-    /// Log entries of all Raft groups; apart, so that a long append does not hold up a vote.
+    /// Log entries of all Raft groups. They use a separate lane so that a large append cannot delay a vote.
     pub const RAFT_APPEND: Self = Self::new("raft-append").with_max_body_bytes(8 * MIB);
-    /// Events down the tree and folded acks up.
+    /// Events sent to coordinators and cluster leads, and their aggregated acknowledgements.
     pub const EVENT: Self = Self::new("event");
-    /// Heartbeats and clock exchanges.
+    /// Heartbeats and clock synchronisation.
     pub const CONTROL: Self = Self::new("control");
     /// Blocks and snapshots.
     pub const SYNC: Self = Self::new("sync").with_max_body_bytes(5 * MIB).with_max_request_bytes(1 << 10);
     /// Task offers, dispatch and receipts.
     pub const TASK: Self = Self::new("task");
-    /// Transactions on their way to validators.
+    /// Transactions forwarded to validators.
     pub const TX: Self = Self::new("tx");
 
-    /// A lane whose bodies are at most 1 MiB. The name is one path segment: letters, digits and '-'.
+    /// Creates a lane with a body limit of 1 MiB. The name must be one path segment of letters, digits and '-'.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self { name, max_body_bytes: MIB, max_request_bytes: MIB, from: Standing::Stranger }
+        Self { name, max_body_bytes: MIB, max_request_bytes: MIB, from: PeerClass::Unregistered }
     }
 
-    /// The same lane with another limit; both ends must use the same.
+    /// Sets the body size limit for all messages. Both ends must use the same value.
     #[must_use]
     pub const fn with_max_body_bytes(self, max_body_bytes: usize) -> Self {
         Self { max_body_bytes, max_request_bytes: max_body_bytes, ..self }
     }
 
-    /// The same lane with another limit for requests and notices: who asks for much need not send much.
+    /// Sets a separate size limit for requests and notices, for lanes with small requests and large responses.
     #[must_use]
     pub const fn with_max_request_bytes(self, max_request_bytes: usize) -> Self {
         Self { max_request_bytes, ..self }
     }
 
-    /// The same lane, taking requests and notices only from those who are at least this.
+    /// Restricts requests and notices to peers of at least this class.
     #[must_use]
-    pub const fn only_from(self, from: Standing) -> Self {
+    pub const fn only_from(self, from: PeerClass) -> Self {
         Self { from, ..self }
     }
 
-    /// Who may send requests and notices, at least.
+    /// Returns the minimum peer class that may send requests and notices.
     #[must_use]
-    pub const fn from(&self) -> Standing {
+    pub const fn from(&self) -> PeerClass {
         self.from
     }
 
-    /// The bare name.
+    /// Returns the lane's name, without the protocol prefix and version.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Longest body an answer may have.
+    /// Returns the maximum body size of a response.
     #[must_use]
     pub const fn max_body_bytes(&self) -> usize {
         self.max_body_bytes
     }
 
-    /// Longest body a request or a notice may have.
+    /// Returns the maximum body size of a request or notice.
     #[must_use]
     pub const fn max_request_bytes(&self) -> usize {
         self.max_request_bytes
     }
 
-    /// The byte budget of a queue of this lane.
+    /// Returns the byte budget of this lane's queues.
     pub(crate) const fn queue_bytes(&self) -> usize {
         let two = self.max_request_bytes.saturating_mul(2);
         if two > QUEUE_BYTES { two } else { QUEUE_BYTES }
     }
 
-    /// The protocol name that is negotiated.
-    #[allow(clippy::expect_used, reason = "a leading slash is all the name needs, and it is written here")]
+    /// Returns the libp2p protocol name.
+    #[allow(clippy::expect_used, reason = "a protocol name only needs a leading slash, which the literal has")]
     pub(crate) fn protocol(&self) -> StreamProtocol {
         StreamProtocol::try_from_owned(format!("/mesh30k/{}/1", self.name)).expect("starts with a slash")
     }

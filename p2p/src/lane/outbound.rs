@@ -1,4 +1,5 @@
-//! The worker of one (peer, lane): opens the stream when there is work, writes, matches answers to requests.
+//! The client side of a lane: one worker per (peer, lane) opens the stream on demand, writes frames and matches
+//! responses to requests.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -24,27 +25,27 @@ use crate::counters::LiveLane;
 use crate::directory::Reach;
 use crate::error::RequestError;
 
-/// How long a connection may take before requests waiting for it fail.
+/// Time to wait for a connection before failing the queued requests.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long opening a stream may take, greeting included; `libp2p_stream` alone may wait for ever.
+/// Timeout for opening a stream, including the `Ready` frame. `libp2p_stream` may otherwise wait indefinitely.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-/// A worker without a stream and without work ends after this.
+/// A worker with no stream and no work exits after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// A stream that lived shorter than this counts as a failed attempt.
+/// If a stream fails within this time of opening, the reopen backoff increases.
 const SHORT_LIFE: Duration = Duration::from_secs(1);
-/// First and longest delay before a stream is opened again.
+/// Initial backoff before reopening a stream.
 const REOPEN_FIRST: Duration = Duration::from_millis(50);
 const REOPEN_MAX: Duration = Duration::from_secs(5);
-/// Frames taken from the queue between two writes.
+/// Maximum number of frames dequeued per write.
 const BATCH_FRAMES: usize = 64;
-/// Steps before other tasks of the thread get a turn.
+/// Number of loop iterations after which the task yields.
 const BUDGET_STEPS: u32 = 64;
 
-/// How a stream ended.
+/// The reason why a stream ended.
 enum End {
-    /// It broke; it may be opened again.
+    /// The stream failed and may be reopened.
     Broken,
-    /// Nobody can send any more: the node shuts down.
+    /// The queue is closed because the node is shutting down.
     Closed,
 }
 
@@ -54,7 +55,7 @@ enum Step {
     Broken(LinkError),
 }
 
-/// Requests that were written and wait for their answers.
+/// In-flight requests that are awaiting their responses.
 #[derive(Default)]
 struct Pending {
     answers: HashMap<u64, Answer>,
@@ -62,8 +63,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// Room for one more, counting out those whose caller gave up.
-    fn has_room(&mut self) -> bool {
+    /// Returns whether another request may be sent. At the limit, cancelled requests are removed first.
+    fn has_capacity(&mut self) -> bool {
         if self.answers.len() >= MAX_IN_FLIGHT {
             self.answers.retain(|_, answer| !answer.is_closed());
         }
@@ -124,7 +125,7 @@ impl Worker {
                 }
                 Err(error) => {
                     self.fail(first, &error);
-                    if !self.refuse_for_a_while(&error).await {
+                    if !self.back_off(&error).await {
                         break;
                     }
                 }
@@ -133,7 +134,7 @@ impl Worker {
         self.hub.directory.release(self.peer, self.reach);
     }
 
-    /// The next frame to send; `None` when the worker is to end.
+    /// Waits for the next frame to send. Returns `None` if the worker should exit.
     async fn next_work(&mut self) -> Option<Outgoing> {
         loop {
             match timeout(IDLE_TIMEOUT, self.queue.recv()).await {
@@ -155,8 +156,8 @@ impl Worker {
                 }
                 _ => unreachable.clone(),
             })?;
-            let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.patience);
-            // The other side drops streams it has no room for without a word; only its greeting shows that it serves.
+            let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.stall_timeout);
+            // Wait for the `Ready` frame before using the stream. An overloaded peer drops new streams silently.
             match poll_fn(|cx| link.poll_frame(cx)).await {
                 Ok(Frame { kind: Kind::Ready, .. }) => Ok(link),
                 Ok(_) => {
@@ -172,12 +173,12 @@ impl Worker {
         opened.await.map_err(|_| unreachable.clone())?
     }
 
-    /// Waits until the peer is connected and verified, asking for a dial if it is not.
+    /// Waits until the peer is connected and identified, requesting a dial if necessary.
     async fn connected(&self) -> Result<(), RequestError> {
         let mut reach = self.reach.clone();
         let seen = *reach.borrow_and_update();
         if let Reach::Down { .. } = seen {
-            // A full command queue means the swarm task is behind; the timeout above bounds the wait.
+            // If the command queue is full, this waits for the swarm task. The caller's timeout bounds the wait.
             let _ = self.hub.commands.send(Command::Connect(self.peer)).await;
         }
         loop {
@@ -195,9 +196,9 @@ impl Worker {
         }
     }
 
-    /// Fails what is queued and what comes until the next attempt is due or the peer comes by itself.
-    /// False when the worker is to end.
-    async fn refuse_for_a_while(&mut self, error: &RequestError) -> bool {
+    /// Fails all queued and new messages until the backoff expires or the peer connects. Returns `false` if the worker
+    /// should exit.
+    async fn back_off(&mut self, error: &RequestError) -> bool {
         if matches!(error, RequestError::Closed) {
             return false;
         }
@@ -213,7 +214,8 @@ impl Worker {
                         return false;
                     }
                     if *self.reach.borrow_and_update() == Reach::Up {
-                        // A node that starts connects a moment before it serves its lanes: that is not to cost the longest pause.
+                        // The next attempt may fail too, because a starting peer accepts connections before it serves
+                        // its lanes. Reset the backoff so that such a failure causes only a short delay.
                         self.backoff.reset();
                         return true;
                     }
@@ -230,7 +232,7 @@ impl Worker {
         match work.answer {
             Some(answer) => {
                 self.counters.requests_failed.one();
-                // A caller that gave up does not listen any more.
+                // The caller may have timed out and dropped the receiver.
                 let _ = answer.send(Err(error.clone()));
             }
             None => self.counters.notices_dropped.one(),
@@ -274,9 +276,9 @@ impl Worker {
     fn write(&self, link: &mut Link<Stream>, pending: &mut Pending, work: Outgoing) {
         let (kind, id) = match work.answer {
             None => (Kind::Notice, 0),
-            // Nobody waits for the answer any more: not worth the bytes.
+            // Skip requests that the caller has cancelled.
             Some(answer) if answer.is_closed() => return,
-            Some(answer) if !pending.has_room() => {
+            Some(answer) if !pending.has_capacity() => {
                 let full = RequestError::QueueFull { peer: self.peer, lane: self.lane.name() };
                 return self.fail(Outgoing { body: Bytes::new(), answer: Some(answer) }, &full);
             }
@@ -287,7 +289,7 @@ impl Worker {
         link.push(kind, id, work.body);
     }
 
-    /// Hands an answer to its caller; false when the frame is out of place.
+    /// Delivers a response to its caller. Returns `false` if the frame is unexpected.
     fn answered(&self, pending: &mut Pending, frame: Frame) -> bool {
         self.counters.frames_in.one();
         self.counters.bytes_in.add(frame.body.len());
@@ -305,7 +307,7 @@ impl Worker {
                 let _ = answer.send(result);
                 true
             }
-            // Late: its caller gave up and was counted out.
+            // A late response to a cancelled request is not a violation.
             None => frame.id != 0 && frame.id <= pending.last_id,
         }
     }
@@ -316,12 +318,12 @@ impl Worker {
             LinkError::Garbage(_) => self.hub.report(self.peer, Violation::Garbage),
             LinkError::Truncated => self.hub.report(self.peer, Violation::Truncated),
             LinkError::Stalled => self.hub.report(self.peer, Violation::Stalled),
-            LinkError::Io(_) | LinkError::Ended | LinkError::NoRoom { .. } => {}
+            LinkError::Io(_) | LinkError::Ended | LinkError::OverBudget { .. } => {}
         }
     }
 }
 
-/// Writes what there is, then waits for a frame or for work; work only while there is room for it.
+/// Writes pending data, then waits for a frame or for new work. Work is taken only while the write buffer has capacity.
 async fn poll_step(link: &mut Link<Stream>, queue: &mut QueueReceiver, batch: &mut Vec<Outgoing>) -> Step {
     poll_fn(|cx| {
         if let Poll::Ready(Err(error)) = link.poll_drain(cx) {
@@ -330,7 +332,7 @@ async fn poll_step(link: &mut Link<Stream>, queue: &mut QueueReceiver, batch: &m
         if let Poll::Ready(frame) = link.poll_frame(cx) {
             return Poll::Ready(frame.map_or_else(Step::Broken, Step::Frame));
         }
-        if link.has_room()
+        if link.has_capacity()
             && let Poll::Ready(taken) = queue.poll_recv_many(cx, batch, BATCH_FRAMES)
         {
             return Poll::Ready(Step::Work(taken));

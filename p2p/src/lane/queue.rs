@@ -1,4 +1,4 @@
-//! The bounded way from callers to the worker of one (peer, lane): bounded in frames and in bytes.
+//! The send queue of one (peer, lane), bounded in frames and in bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,17 +10,17 @@ use tokio::sync::{mpsc, oneshot};
 use super::{Lane, OUTBOUND_QUEUE_FRAMES};
 use crate::error::RequestError;
 
-/// Where an answer goes.
+/// The channel on which a request's result is delivered.
 pub(crate) type Answer = oneshot::Sender<Result<Bytes, RequestError>>;
 
-/// What a caller wants written.
+/// A queued request or one-way notification.
 pub(crate) struct Outgoing {
     pub(crate) body: Bytes,
     /// `None` for a notice.
     pub(crate) answer: Option<Answer>,
 }
 
-/// Bytes or frames in a queue, against a limit.
+/// A shared, bounded counter of bytes or frames.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     used: Arc<AtomicUsize>,
@@ -32,7 +32,7 @@ impl Budget {
         Self { used: Arc::default(), max }
     }
 
-    /// Takes `amount`, if so much is left.
+    /// Reserves `amount`. Returns `false` if that would exceed the limit.
     pub(crate) fn take(&self, amount: usize) -> bool {
         let add = |used: usize| used.checked_add(amount).filter(|&sum| sum <= self.max);
         self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).is_ok()
@@ -43,13 +43,13 @@ impl Budget {
     }
 }
 
-/// The callers' end.
+/// The sending end, used by callers.
 pub(crate) struct QueueSender {
     sender: mpsc::Sender<Outgoing>,
     budget: Budget,
 }
 
-/// The worker's end.
+/// The receiving end, used by the worker.
 pub(crate) struct QueueReceiver {
     receiver: mpsc::Receiver<Outgoing>,
     budget: Budget,
@@ -62,7 +62,7 @@ pub(crate) fn queue(lane: Lane) -> (QueueSender, QueueReceiver) {
 }
 
 impl QueueSender {
-    /// Queues without waiting; gives the frame back when there is no room.
+    /// Queues a frame without blocking. Returns the frame if the queue is full.
     pub(crate) fn try_send(&self, outgoing: Outgoing) -> Result<(), Outgoing> {
         let bytes = outgoing.body.len();
         if !self.budget.take(bytes) {
@@ -86,7 +86,7 @@ impl QueueReceiver {
         Some(outgoing)
     }
 
-    /// As [`mpsc::Receiver::poll_recv_many`]: 0 means closed.
+    /// Like [`mpsc::Receiver::poll_recv_many`]. A result of 0 means that the queue is closed.
     pub(crate) fn poll_recv_many(&mut self, cx: &mut Context<'_>, into: &mut Vec<Outgoing>, max: usize) -> Poll<usize> {
         let start = into.len();
         let poll = self.receiver.poll_recv_many(cx, into, max);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_queue_is_bounded_in_frames_and_in_bytes() {
+    async fn queue_is_bounded_in_frames_and_bytes() {
         let (sender, mut receiver) = queue(Lane::new("test"));
         for _ in 0..OUTBOUND_QUEUE_FRAMES {
             assert!(sender.try_send(notice(1)).is_ok());

@@ -1,15 +1,15 @@
-//! Dialling, finding, losing and refusing peers.
+//! Tests of dialling, discovery, reconnection and connection limits.
 
 use bytes::Bytes;
 use mesh30k_p2p::{
-    Direction, Event, Lane, Refusal, RequestError, SpawnError, Standing, Standings, TransportKind, spawn,
+    Direction, Event, Lane, PeerClass, PeerClassifier, Refusal, RequestError, SpawnError, TransportKind, spawn,
 };
 use std::time::Duration;
 
-use crate::support::{BOTH, Node, PATIENCE, config, connect, eventually, free_tcp_address, pair, start};
+use crate::support::{BOTH, Node, TIMEOUT, config, connect, eventually, free_tcp_address, pair, start};
 
 #[tokio::test]
-async fn simultaneous_dials_end_in_one_connection_that_works() {
+async fn simultaneous_dials_leave_one_working_connection() {
     for round in 0..6_u8 {
         for kind in BOTH {
             let (mut a, mut b) = (Node::new(100 + 2 * round, kind).await, Node::new(101 + 2 * round, kind).await);
@@ -36,7 +36,7 @@ async fn simultaneous_dials_end_in_one_connection_that_works() {
 }
 
 #[tokio::test]
-async fn a_bootstrap_address_is_tried_until_somebody_is_there() {
+async fn bootstrap_address_is_retried_until_reachable() {
     let address = free_tcp_address();
     let mut early = config(1, TransportKind::Net);
     early.bootstrap = vec![address.clone()];
@@ -49,7 +49,7 @@ async fn a_bootstrap_address_is_tried_until_somebody_is_there() {
 }
 
 #[tokio::test]
-async fn a_reserved_peer_is_reconnected_and_its_lanes_with_it() {
+async fn reserved_peer_and_its_lanes_reconnect() {
     let address = free_tcp_address();
     let server = || {
         let mut server = config(2, TransportKind::Net);
@@ -67,8 +67,8 @@ async fn a_reserved_peer_is_reconnected_and_its_lanes_with_it() {
         let (control, body) = (a.control.clone(), Bytes::from_static(b"hi"));
         let asked = tokio::spawn(async move {
             loop {
-                match control.request(b_id, Lane::EVENT, body.clone(), PATIENCE).await {
-                    // The lane may still be in the pause after the refusal before the service began.
+                match control.request(b_id, Lane::EVENT, body.clone(), TIMEOUT).await {
+                    // The lane may still be backing off from an attempt made before the peer started serving it.
                     Err(RequestError::Unsupported { .. } | RequestError::Unreachable { .. }) => {
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
@@ -76,9 +76,9 @@ async fn a_reserved_peer_is_reconnected_and_its_lanes_with_it() {
                 }
             }
         });
-        let inbound = tokio::time::timeout(PATIENCE, inbox.recv()).await.expect("never asked").unwrap();
+        let inbound = tokio::time::timeout(TIMEOUT, inbox.recv()).await.expect("never asked").unwrap();
         inbound.reply.unwrap().send(inbound.body);
-        let answer = tokio::time::timeout(PATIENCE, asked).await.expect("no answer").unwrap();
+        let answer = tokio::time::timeout(TIMEOUT, asked).await.expect("no answer").unwrap();
         assert_eq!(answer.unwrap(), Bytes::from_static(b"hi"));
         b.control.shutdown().await;
         a.down(b_id).await;
@@ -88,7 +88,7 @@ async fn a_reserved_peer_is_reconnected_and_its_lanes_with_it() {
 }
 
 #[tokio::test]
-async fn nodes_that_know_one_node_find_each_other() {
+async fn nodes_discover_each_other_through_bootstrap_node() {
     let discovering = |n: u8| {
         let mut config = config(n, TransportKind::Memory);
         config.wanted_peers = 4;
@@ -104,18 +104,18 @@ async fn nodes_that_know_one_node_find_each_other() {
     }
     nodes.push(hub);
     for node in &nodes {
-        eventually("everybody is connected to all four others", || node.control.peers().len() == 4).await;
+        eventually("every node is connected to all four others", || node.control.peers().len() == 4).await;
     }
 }
 
 #[tokio::test]
-async fn a_peer_of_another_chain_is_disconnected_with_the_reason_and_counted() {
+async fn foreign_chain_peer_is_banned_and_counted() {
     let mut ours = Node::new(1, TransportKind::Memory).await;
     let mut other = config(2, TransportKind::Memory);
     other.chain = "other".to_owned();
     let mut theirs = start(other).await;
     theirs.control.dial(ours.full_address()).await.unwrap();
-    // Whoever hears first hangs up; the other may not have heard by then.
+    // The first side to complete identify disconnects. The other side may not have detected the chain mismatch yet.
     let refused = |event| match event {
         Event::PeerRefused { reason, .. } => Some(reason),
         Event::PeerUp { .. } => panic!("a foreign peer was announced"),
@@ -133,7 +133,7 @@ async fn a_peer_of_another_chain_is_disconnected_with_the_reason_and_counted() {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_limit_are_refused() {
+async fn refuses_connections_over_limit() {
     let mut small = config(1, TransportKind::Memory);
     small.limits.inbound_max = 1;
     let (mut small, mut first, second) =
@@ -146,46 +146,46 @@ async fn connections_beyond_the_limit_are_refused() {
 }
 
 #[tokio::test]
-async fn strangers_leave_a_place_to_members_and_validators_always_find_one() {
+async fn slots_are_reserved_for_members_and_validators() {
     let node = async |n| Node::new(n, TransportKind::Memory).await;
     let (mut member, mut validator) = (node(2).await, node(3).await);
     let (member_id, validator_id) = (member.id(), validator.id());
     let mut small = config(1, TransportKind::Memory);
     (small.limits.inbound_max, small.limits.connections_max) = (4, 4);
-    small.standings = Standings::new(move |peer| match peer {
-        peer if *peer == member_id => Standing::Member,
-        peer if *peer == validator_id => Standing::Validator,
-        _ => Standing::Stranger,
+    small.classifier = PeerClassifier::new(move |peer| match peer {
+        peer if *peer == member_id => PeerClass::Member,
+        peer if *peer == validator_id => PeerClass::Validator,
+        _ => PeerClass::Unregistered,
     });
     let mut small = start(small).await;
     small.control.reserve(validator_id, vec![]).unwrap();
-    let mut strangers = [node(4).await, node(5).await, node(6).await];
-    for stranger in &mut strangers {
-        connect(stranger, &mut small).await;
+    let mut unregistered_peers = [node(4).await, node(5).await, node(6).await];
+    for unregistered in &mut unregistered_peers {
+        connect(unregistered, &mut small).await;
     }
     let late = node(7).await;
     let _ = late.control.dial(small.full_address()).await;
-    eventually("the fourth stranger is refused", || small.control.counters().node.inbound_failures == 1).await;
+    eventually("the fourth unregistered peer is refused", || small.control.counters().node.inbound_failures == 1).await;
     connect(&mut member, &mut small).await;
     connect(&mut validator, &mut small).await;
     assert_eq!(small.control.peers().len(), 5);
 }
 
 #[tokio::test]
-async fn a_shutdown_ends_everything_and_the_others_notice() {
+async fn shutdown_closes_everything_and_peers_notice() {
     let (mut a, mut b) = pair(TransportKind::Net).await;
     let (a_id, mut inbox) = (a.id(), a.control.accept(Lane::EVENT).unwrap());
     a.control.shutdown().await;
     b.down(a_id).await;
     assert!(inbox.recv().await.is_none());
     while a.events.recv().await.is_some() {}
-    let closed = a.control.request(b.id(), Lane::EVENT, Bytes::new(), PATIENCE).await;
+    let closed = a.control.request(b.id(), Lane::EVENT, Bytes::new(), TIMEOUT).await;
     assert_eq!(closed, Err(RequestError::Closed));
     assert!(a.control.dial(b.full_address()).await.is_err());
 }
 
 #[tokio::test]
-async fn dropping_the_last_handle_shuts_down() {
+async fn dropping_last_handle_shuts_down() {
     let (a, mut b) = pair(TransportKind::Memory).await;
     let id = a.id();
     drop(a);
@@ -193,7 +193,7 @@ async fn dropping_the_last_handle_shuts_down() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_and_a_bad_chain_name_are_refused_at_the_start() {
+async fn spawn_rejects_used_port_and_invalid_chain() {
     let taken = Node::new(1, TransportKind::Net).await;
     let mut second = config(2, TransportKind::Net);
     second.listen = vec![taken.address.clone()];
@@ -204,7 +204,7 @@ async fn a_port_in_use_and_a_bad_chain_name_are_refused_at_the_start() {
 }
 
 #[tokio::test]
-async fn pings_measure_and_metrics_show() {
+async fn reports_ping_rtt_and_metrics() {
     let mut pinging = config(1, TransportKind::Net);
     pinging.timing.ping_interval = Duration::from_millis(50);
     let (mut a, mut b) = (start(pinging).await, Node::new(2, TransportKind::Net).await);
@@ -222,17 +222,17 @@ async fn pings_measure_and_metrics_show() {
 }
 
 #[tokio::test]
-async fn a_known_host_gets_in_while_all_handshakes_are_taken() {
+async fn known_host_connects_during_handshake_flood() {
     let mut small = config(90, TransportKind::Net);
     small.limits.pending_inbound_max = 2;
-    small.timing.handshake = 10 * PATIENCE;
+    small.timing.handshake = 10 * TIMEOUT;
     let (mut besieged, mut member) = (start(small).await, Node::new(91, TransportKind::Net).await);
     let door = ("127.0.0.1", mesh30k_p2p::port_of(&besieged.address).unwrap());
     let _mute = [(); 2].map(|()| std::net::TcpStream::connect(door).unwrap());
-    let stranger = Node::new(92, TransportKind::Net).await;
-    assert!(stranger.control.dial(besieged.full_address()).await.is_err(), "a place was left");
+    let unregistered = Node::new(92, TransportKind::Net).await;
+    assert!(unregistered.control.dial(besieged.full_address()).await.is_err(), "a place was left");
     besieged.control.add_address(member.id(), member.address.clone()).unwrap();
-    // Commands are carried out in order.
+    // Commands are executed in order, so this waits for the previous one.
     besieged.control.subscribe("any").await.unwrap();
     connect(&mut member, &mut besieged).await;
 }

@@ -1,11 +1,11 @@
-//! Gossip waits for verdicts, spreads what is accepted and nothing else.
+//! Gossip tests: messages wait for validation, and only accepted ones are forwarded.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_p2p::{CommandError, Event, MAX_GOSSIP_BYTES, PublishError, Token, TransportKind, Verdict};
+use mesh30k_p2p::{CommandError, Event, MAX_GOSSIP_BYTES, PublishError, Token, TransportKind, ValidationResult};
 
-use crate::support::{BOTH, Node, PATIENCE, connect, eventually, pair};
+use crate::support::{BOTH, Node, TIMEOUT, connect, eventually, pair};
 
 async fn message(node: &mut Node) -> (Bytes, Token) {
     node.until(|event| match event {
@@ -18,7 +18,7 @@ async fn message(node: &mut Node) -> (Bytes, Token) {
     .await
 }
 
-/// Publishes until somebody is there to take it: subscriptions travel after the connection stands.
+/// Retries publishing until a peer is subscribed. Subscriptions are exchanged after the connection is established.
 async fn publish(node: &Node, data: &Bytes) {
     let published = async {
         loop {
@@ -29,10 +29,10 @@ async fn publish(node: &Node, data: &Bytes) {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, published).await.expect("nobody takes it");
+    tokio::time::timeout(TIMEOUT, published).await.expect("no peer subscribed");
 }
 
-/// Five nodes in a line, so that every message is relayed by those in between.
+/// Starts five nodes in a line topology, so that messages must be relayed.
 async fn line(kind: TransportKind) -> Vec<Node> {
     let mut nodes = Vec::new();
     for n in 1..=5 {
@@ -48,7 +48,7 @@ async fn line(kind: TransportKind) -> Vec<Node> {
 }
 
 #[tokio::test]
-async fn accepted_messages_pass_along_a_line_and_rejected_ones_stop_at_the_first() {
+async fn forwards_accepted_messages_but_not_rejected_ones() {
     for kind in BOTH {
         let mut nodes = line(kind).await;
         let (bad, good) = (Bytes::from_static(b"bad"), Bytes::from_static(b"good"));
@@ -58,10 +58,10 @@ async fn accepted_messages_pass_along_a_line_and_rejected_ones_stop_at_the_first
             loop {
                 let (data, token) = message(node).await;
                 if data == good {
-                    node.control.validate(token, Verdict::Accept).unwrap();
+                    node.control.validate(token, ValidationResult::Accept).unwrap();
                     break;
                 }
-                node.control.validate(token, Verdict::Reject).unwrap();
+                node.control.validate(token, ValidationResult::Reject).unwrap();
             }
         }
         let received: Vec<_> = nodes.iter().map(|n| n.control.counters().node.gossip_received).collect();
@@ -72,22 +72,22 @@ async fn accepted_messages_pass_along_a_line_and_rejected_ones_stop_at_the_first
 }
 
 #[tokio::test]
-async fn a_missing_verdict_is_an_ignore_and_a_late_one_is_counted() {
+async fn validation_timeout_ignores_message_and_counts_late_result() {
     let mut config = crate::support::config(2, TransportKind::Memory);
-    config.timing.verdict = Duration::from_millis(50);
+    config.timing.validation = Duration::from_millis(50);
     let (mut a, mut b) = (Node::new(1, TransportKind::Memory).await, crate::support::start(config).await);
     a.control.subscribe("block").await.unwrap();
     b.control.subscribe("block").await.unwrap();
     connect(&mut a, &mut b).await;
     publish(&a, &Bytes::from_static(b"x")).await;
     let (_, token) = message(&mut b).await;
-    eventually("the verdict is missed", || b.control.counters().node.verdicts_missing == 1).await;
-    b.control.validate(token, Verdict::Accept).unwrap();
-    eventually("the late verdict is counted", || b.control.counters().node.verdicts_late == 1).await;
+    eventually("the verdict is missed", || b.control.counters().node.validations_missing == 1).await;
+    b.control.validate(token, ValidationResult::Accept).unwrap();
+    eventually("the late verdict is counted", || b.control.counters().node.validations_late == 1).await;
 }
 
 #[tokio::test]
-async fn what_gossip_does_not_take_is_refused_with_the_reason() {
+async fn publish_failures_report_their_cause() {
     let (a, _b) = pair(TransportKind::Memory).await;
     let long = Bytes::from(vec![0; MAX_GOSSIP_BYTES + 1]);
     assert!(matches!(a.control.publish_checked("block", long).await, Err(PublishError::TooLarge { .. })));
@@ -98,7 +98,7 @@ async fn what_gossip_does_not_take_is_refused_with_the_reason() {
 }
 
 #[tokio::test]
-async fn the_longest_message_passes() {
+async fn delivers_maximum_size_message() {
     let (a, mut b) = pair(TransportKind::Memory).await;
     a.control.subscribe("block").await.unwrap();
     b.control.subscribe("block").await.unwrap();
@@ -108,7 +108,7 @@ async fn the_longest_message_passes() {
 }
 
 #[tokio::test]
-async fn a_hundred_and_fifty_topics_fit() {
+async fn supports_150_topics() {
     let (a, mut b) = pair(TransportKind::Memory).await;
     for sector in 0..150 {
         a.control.subscribe(&format!("sector/{sector}")).await.unwrap();

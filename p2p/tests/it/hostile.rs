@@ -1,4 +1,4 @@
-//! A peer that speaks our chain's handshake and then misbehaves on a lane.
+//! Tests with an adversarial peer that completes the handshake and then misbehaves on a lane.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, Swarm, identify, noise, tcp, yamux};
 use mesh30k_p2p::{Event, Lane, MAX_STRIKES, Refusal, TransportKind};
 
-use crate::support::{Node, PATIENCE, connect, eventually};
+use crate::support::{Node, TIMEOUT, connect, eventually};
 
 #[derive(NetworkBehaviour)]
 struct Behaviour {
@@ -16,7 +16,7 @@ struct Behaviour {
     streams: libp2p_stream::Behaviour,
 }
 
-/// A hostile peer, connected to its victim; its swarm runs in the background.
+/// An adversarial peer that is connected to the node under test. Its swarm runs in the background.
 struct Hostile {
     streams: libp2p_stream::Control,
     victim: PeerId,
@@ -34,7 +34,7 @@ impl Hostile {
                 streams: libp2p_stream::Behaviour::new(),
             })
             .unwrap()
-            .with_swarm_config(|c| c.with_idle_connection_timeout(PATIENCE))
+            .with_swarm_config(|c| c.with_idle_connection_timeout(TIMEOUT))
             .build();
         let (streams, id) = (swarm.behaviour().streams.new_control(), *swarm.local_peer_id());
         swarm.dial(victim.address.clone()).unwrap();
@@ -43,7 +43,7 @@ impl Hostile {
         Self { streams, victim: victim.id(), id }
     }
 
-    /// Opens a stream of the lane and reads the greeting.
+    /// Opens a stream on the lane and reads the `Ready` frame.
     async fn open(&mut self, lane: Lane) -> Stream {
         let protocol = StreamProtocol::try_from_owned(lane.to_string()).unwrap();
         let mut stream = self.streams.open_stream(self.victim, protocol).await.unwrap();
@@ -59,8 +59,8 @@ impl Hostile {
         stream.write_all(bytes).await.unwrap();
         stream.flush().await.unwrap();
         let mut rest = Vec::new();
-        // Closed or reset: either way it is over.
-        let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await.expect("the stream stays open");
+        // Both a clean close and a reset are acceptable.
+        let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.expect("the stream stays open");
         assert_eq!(rest, b"");
     }
 }
@@ -79,7 +79,7 @@ const UNKNOWN_KIND: &[u8] = &[0, 0, 0, 9, 77, 0, 0, 0, 0, 0, 0, 0, 1];
 const OUT_OF_PLACE: &[u8] = &[0, 0, 0, 9, 2, 0, 0, 0, 0, 0, 0, 0, 1];
 
 #[tokio::test]
-async fn garbage_costs_the_stream_then_the_connection_and_the_node_serves_on() {
+async fn malformed_frames_close_stream_then_ban_peer() {
     let (mut node, mut honest) = (Node::new(1, TransportKind::Net).await, Node::new(2, TransportKind::Net).await);
     connect(&mut honest, &mut node).await;
     let mut inbox = node.control.accept(Lane::EVENT).unwrap();
@@ -108,7 +108,7 @@ async fn garbage_costs_the_stream_then_the_connection_and_the_node_serves_on() {
 }
 
 #[tokio::test]
-async fn a_frame_cut_short_counts_only_while_the_connection_lives_on() {
+async fn truncated_frame_on_live_connection_is_counted() {
     let mut node = Node::new(1, TransportKind::Net).await;
     let _inbox = node.control.accept(Lane::EVENT).unwrap();
     let mut stays = Hostile::connected_to(&mut node).await;
@@ -120,7 +120,7 @@ async fn a_frame_cut_short_counts_only_while_the_connection_lives_on() {
 }
 
 #[tokio::test]
-async fn streams_beyond_a_peers_share_are_refused() {
+async fn refuses_streams_over_per_peer_limit() {
     let mut node = Node::new(1, TransportKind::Net).await;
     let _inbox = node.control.accept(Lane::EVENT).unwrap();
     let mut greedy = Hostile::connected_to(&mut node).await;
@@ -131,26 +131,26 @@ async fn streams_beyond_a_peers_share_are_refused() {
     let protocol = StreamProtocol::try_from_owned(Lane::EVENT.to_string()).unwrap();
     let mut fifth = greedy.streams.open_stream(greedy.victim, protocol).await.unwrap();
     let mut nothing = [0; 1];
-    let read = tokio::time::timeout(PATIENCE, fifth.read(&mut nothing)).await.unwrap();
+    let read = tokio::time::timeout(TIMEOUT, fifth.read(&mut nothing)).await.unwrap();
     assert!(matches!(read, Ok(0) | Err(_)));
     assert_eq!(node.control.counters().lanes["event"].streams_refused, 1);
-    // A place comes free with a stream.
+    // Closing a stream frees its slot.
     held.pop().unwrap().close().await.unwrap();
     eventually("a place is free", || node.control.counters().lanes["event"].frames_in == 0).await;
 }
 
-/// Requests with small bodies, numbered from 1.
+/// Encodes `count` requests with small bodies and ids starting at 1.
 fn requests(count: u8) -> Vec<u8> {
     (1..=count).flat_map(|id| [0, 0, 0, 10, 1, 0, 0, 0, 0, 0, 0, 0, id, b'?']).collect()
 }
 
 #[tokio::test]
-async fn who_reads_no_answers_pins_few_of_them_and_is_disconnected() {
+async fn non_reading_peer_is_bounded_and_disconnected() {
     const STREAMS: usize = 4;
     const OF_STREAM: u8 = 100;
     const LARGE: Lane = Lane::new("large").with_max_body_bytes(4 << 20).with_max_request_bytes(1 << 10);
     let mut config = crate::support::config(1, TransportKind::Net);
-    config.timing.patience = Duration::from_millis(500);
+    config.timing.stall_timeout = Duration::from_millis(500);
     let mut node = crate::support::start(config).await;
     let mut inbox = node.control.accept(LARGE).unwrap();
     let mut hostile = Hostile::connected_to(&mut node).await;
@@ -179,7 +179,7 @@ async fn who_reads_no_answers_pins_few_of_them_and_is_disconnected() {
 }
 
 #[tokio::test]
-async fn a_peer_that_never_identifies_itself_is_refused() {
+async fn unidentified_peer_is_banned() {
     let mut config = crate::support::config(1, TransportKind::Net);
     config.timing.identify = Duration::from_millis(200);
     let mut node = crate::support::start(config).await;
@@ -190,7 +190,7 @@ async fn a_peer_that_never_identifies_itself_is_refused() {
         .unwrap()
         .with_behaviour(|_| libp2p_stream::Behaviour::new())
         .unwrap()
-        .with_swarm_config(|c| c.with_idle_connection_timeout(PATIENCE))
+        .with_swarm_config(|c| c.with_idle_connection_timeout(TIMEOUT))
         .build();
     silent.dial(address).unwrap();
     tokio::spawn(async move {

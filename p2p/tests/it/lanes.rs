@@ -1,15 +1,17 @@
-//! Requests, notices, and what happens to them when something is full, missing or broken.
+//! Lane tests: requests and notices, including overload, unreachable peers and stream failures.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_p2p::{AcceptError, INBOX_FRAMES, Inbox, Lane, NotifyError, Quota, RequestError, Standing, TransportKind};
+use mesh30k_p2p::{
+    AcceptError, INBOX_FRAMES, Inbox, Lane, NotifyError, PeerClass, RateLimit, RequestError, TransportKind,
+};
 
-use crate::support::{BOTH, Node, PATIENCE, eventually, pair};
+use crate::support::{BOTH, Node, TIMEOUT, eventually, pair};
 
 const ECHO: Lane = Lane::new("echo");
 
-/// Answers every request with its own bytes.
+/// Responds to every request with the request's body.
 fn echo(mut inbox: Inbox) {
     tokio::spawn(async move {
         while let Some(inbound) = inbox.recv().await {
@@ -21,11 +23,11 @@ fn echo(mut inbox: Inbox) {
 }
 
 async fn ask(from: &Node, to: &Node, lane: Lane, body: Bytes) -> Result<Bytes, RequestError> {
-    from.control.request(to.id(), lane, body, PATIENCE).await
+    from.control.request(to.id(), lane, body, TIMEOUT).await
 }
 
 #[tokio::test]
-async fn requests_are_answered_in_both_directions_at_once() {
+async fn serves_concurrent_requests_in_both_directions() {
     for kind in BOTH {
         let (a, b) = pair(kind).await;
         echo(a.control.accept(ECHO).unwrap());
@@ -43,7 +45,7 @@ async fn requests_are_answered_in_both_directions_at_once() {
 }
 
 #[tokio::test]
-async fn answers_may_come_in_any_order() {
+async fn responses_may_arrive_out_of_order() {
     let (a, b) = pair(TransportKind::Memory).await;
     let mut inbox = b.control.accept(ECHO).unwrap();
     let server = tokio::spawn(async move {
@@ -69,7 +71,7 @@ async fn notices_arrive_in_order() {
             a.control.notify(b.id(), ECHO, Bytes::copy_from_slice(&n.to_be_bytes())).unwrap();
         }
         for n in 0..300_u32 {
-            let notice = tokio::time::timeout(PATIENCE, inbox.recv()).await.unwrap().unwrap();
+            let notice = tokio::time::timeout(TIMEOUT, inbox.recv()).await.unwrap().unwrap();
             assert_eq!((notice.peer, &notice.body[..]), (a.id(), &n.to_be_bytes()[..]));
             assert!(notice.reply.is_none());
         }
@@ -77,7 +79,7 @@ async fn notices_arrive_in_order() {
 }
 
 #[tokio::test]
-async fn the_longest_body_passes_and_one_byte_more_is_refused_here() {
+async fn enforces_body_size_limit_at_sender() {
     for kind in BOTH {
         let (a, b) = pair(kind).await;
         echo(b.control.accept(Lane::RAFT_APPEND).unwrap());
@@ -93,7 +95,7 @@ async fn the_longest_body_passes_and_one_byte_more_is_refused_here() {
 }
 
 #[tokio::test]
-async fn a_lane_dials_by_itself_when_it_knows_an_address() {
+async fn lane_dials_known_address_on_demand() {
     let (a, b) = (Node::new(1, TransportKind::Net).await, Node::new(2, TransportKind::Net).await);
     echo(b.control.accept(ECHO).unwrap());
     a.control.add_address(b.id(), b.address.clone()).unwrap();
@@ -101,13 +103,16 @@ async fn a_lane_dials_by_itself_when_it_knows_an_address() {
 }
 
 #[tokio::test]
-async fn whoever_cannot_be_reached_or_does_not_serve_is_named_at_once() {
+async fn fails_fast_on_unreachable_peer_or_unserved_lane() {
     let (a, b) = pair(TransportKind::Memory).await;
-    let stranger = Node::new(3, TransportKind::Memory).await;
-    assert_eq!(ask(&a, &stranger, ECHO, Bytes::new()).await, Err(RequestError::Unreachable { peer: stranger.id() }));
+    let unregistered = Node::new(3, TransportKind::Memory).await;
+    assert_eq!(
+        ask(&a, &unregistered, ECHO, Bytes::new()).await,
+        Err(RequestError::Unreachable { peer: unregistered.id() })
+    );
     assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, Err(RequestError::Unsupported { peer: b.id(), lane: "echo" }));
     assert_eq!(ask(&a, &a, ECHO, Bytes::new()).await, Err(RequestError::ToSelf));
-    // Served now: the lane recovers by itself.
+    // Once the peer serves the lane, requests recover automatically.
     echo(b.control.accept(ECHO).unwrap());
     assert!(matches!(b.control.accept(ECHO), Err(AcceptError::Taken { lane: "echo" })));
     loop {
@@ -120,7 +125,7 @@ async fn whoever_cannot_be_reached_or_does_not_serve_is_named_at_once() {
 }
 
 #[tokio::test]
-async fn a_full_inbox_answers_busy_drops_notices_and_recovers() {
+async fn full_inbox_sheds_load_and_recovers() {
     let (a, b) = pair(TransportKind::Memory).await;
     let mut inbox = b.control.accept(ECHO).unwrap();
     let share = INBOX_FRAMES / 2;
@@ -139,13 +144,13 @@ async fn a_full_inbox_answers_busy_drops_notices_and_recovers() {
 }
 
 #[tokio::test]
-async fn a_lane_is_for_those_it_is_for_and_a_quota_ends() {
-    const QUOTA: Quota = Quota { name: "test", from: Standing::Member, per_minute: 2, at_once: 1 };
+async fn enforces_rate_limit_and_minimum_peer_class() {
+    const RATE_LIMIT: RateLimit = RateLimit { name: "test", from: PeerClass::Member, per_minute: 2, at_once: 1 };
     let (a, b) = pair(TransportKind::Memory).await;
     let mut inbox = b.control.accept(ECHO).unwrap();
     tokio::spawn(async move {
         while let Some(inbound) = inbox.recv().await {
-            match (inbound.admit(&QUOTA), inbound.reply) {
+            match (inbound.admit(&RATE_LIMIT), inbound.reply) {
                 (Ok(_pass), Some(reply)) => reply.send(inbound.body),
                 (Err(over), Some(reply)) => reply.refuse(&over.to_string()),
                 (_, None) => {}
@@ -156,18 +161,21 @@ async fn a_lane_is_for_those_it_is_for_and_a_quota_ends() {
         assert!(ask(&a, &b, ECHO, Bytes::new()).await.is_ok());
     }
     let refused = ask(&a, &b, ECHO, Bytes::new()).await.unwrap_err();
-    assert!(refused.to_string().contains("2 a minute"), "{refused}");
+    assert!(refused.to_string().contains("2 per minute"), "{refused}");
 
-    let _validators = b.control.accept(Lane::new("vote").only_from(Standing::Validator)).unwrap();
+    let _validators = b.control.accept(Lane::new("vote").only_from(PeerClass::Validator)).unwrap();
     let vote = Lane::new("vote");
     let refused = ask(&a, &b, vote, Bytes::new()).await;
-    assert_eq!(refused, Err(RequestError::Refused { reason: "lane /mesh30k/vote/1 is for validators".to_owned() }));
+    assert_eq!(
+        refused,
+        Err(RequestError::Refused { reason: "lane /mesh30k/vote/1 is restricted to validators".to_owned() })
+    );
     a.control.notify(b.id(), vote, Bytes::new()).unwrap();
     eventually("the notice is left out", || b.control.counters().lanes["vote"].not_admitted == 2).await;
 }
 
 #[tokio::test]
-async fn a_dropped_or_refused_reply_says_so() {
+async fn dropped_or_refused_reply_reports_reason() {
     let (a, b) = pair(TransportKind::Memory).await;
     let mut inbox = b.control.accept(ECHO).unwrap();
     tokio::spawn(async move {
@@ -176,14 +184,14 @@ async fn a_dropped_or_refused_reply_says_so() {
         inbox.recv().await.unwrap().reply.unwrap().send(Bytes::from(vec![0; ECHO.max_body_bytes() + 1]));
     });
     let refused = |reason: &str| Err(RequestError::Refused { reason: reason.to_owned() });
-    assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, refused("no answer was given"));
+    assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, refused("the request was dropped without a response"));
     assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, refused("not today"));
-    let reason = "answer of 1048577 bytes exceeds the 1048576 bytes lane /mesh30k/echo/1 carries";
+    let reason = "response of 1048577 bytes exceeds the limit of 1048576 bytes on lane /mesh30k/echo/1";
     assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, refused(reason));
 }
 
 #[tokio::test]
-async fn a_request_times_out_and_its_late_answer_harms_nothing() {
+async fn late_response_after_timeout_is_harmless() {
     let (a, b) = pair(TransportKind::Memory).await;
     let mut inbox = b.control.accept(ECHO).unwrap();
     let short = Duration::from_millis(50);
@@ -197,15 +205,15 @@ async fn a_request_times_out_and_its_late_answer_harms_nothing() {
 }
 
 #[tokio::test]
-async fn a_broken_stream_fails_its_pending_requests_at_once() {
+async fn broken_stream_fails_pending_requests_immediately() {
     for kind in BOTH {
         let (a, b) = pair(kind).await;
         let mut inbox = b.control.accept(ECHO).unwrap();
         let (control, peer) = (a.control.clone(), b.id());
-        let pending = tokio::spawn(async move { control.request(peer, ECHO, Bytes::new(), PATIENCE * 2).await });
+        let pending = tokio::spawn(async move { control.request(peer, ECHO, Bytes::new(), TIMEOUT * 2).await });
         let held = inbox.recv().await.unwrap();
         b.control.shutdown().await;
-        let failed = tokio::time::timeout(PATIENCE, pending).await.unwrap().unwrap();
+        let failed = tokio::time::timeout(TIMEOUT, pending).await.unwrap().unwrap();
         assert_eq!(failed, Err(RequestError::Lost));
         drop(held);
         assert!(inbox.recv().await.is_none());
@@ -213,7 +221,7 @@ async fn a_broken_stream_fails_its_pending_requests_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn threads_outside_the_runtime_send_and_receive() {
+async fn non_runtime_threads_send_and_receive() {
     let (a, b) = pair(TransportKind::Memory).await;
     let (a_id, b_id) = (a.id(), b.id());
     let mut inbox = b.control.accept(ECHO).unwrap();
@@ -239,10 +247,10 @@ async fn threads_outside_the_runtime_send_and_receive() {
 }
 
 #[tokio::test]
-async fn notices_to_nobody_are_dropped_and_counted() {
-    let (a, stranger) = (Node::new(1, TransportKind::Memory).await, Node::new(2, TransportKind::Memory).await);
+async fn undeliverable_notices_are_dropped_and_counted() {
+    let (a, unregistered) = (Node::new(1, TransportKind::Memory).await, Node::new(2, TransportKind::Memory).await);
     for _ in 0..10 {
-        a.control.notify(stranger.id(), ECHO, Bytes::new()).unwrap();
+        a.control.notify(unregistered.id(), ECHO, Bytes::new()).unwrap();
     }
     eventually("ten notices dropped", || a.control.counters().lanes["echo"].notices_dropped == 10).await;
 }

@@ -1,4 +1,4 @@
-//! Whole nodes talking to each other, over memory and over loopback TCP.
+//! Integration tests with complete nodes, over the in-memory transport and loopback TCP.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod connections;

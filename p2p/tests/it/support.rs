@@ -1,13 +1,14 @@
-//! Nodes for tests, and waiting for what they say.
+//! Test nodes and helpers that wait for their events.
 
 use std::time::Duration;
 
 use mesh30k_p2p::{
-    Config, Control, Event, Events, Multiaddr, PeerId, Standing, Standings, TransportKind, keypair_from_seed, spawn,
+    Config, Control, Event, Events, Multiaddr, PeerClass, PeerClassifier, PeerId, TransportKind, keypair_from_seed,
+    spawn,
 };
 
-/// Longer than anything here takes; reaching it is a failure.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout for all waits. Reaching it fails the test.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) const BOTH: [TransportKind; 2] = [TransportKind::Memory, TransportKind::Net];
 
@@ -17,13 +18,13 @@ pub(crate) struct Node {
     pub(crate) address: Multiaddr,
 }
 
-/// A node's configuration; `n` makes its identity. Discovery is off, so that only what a test dials is connected, and everybody is
-/// registered.
+/// Returns a test configuration whose identity is derived from `n`. Discovery is disabled, so only explicit dials
+/// connect. All peers count as registered.
 pub(crate) fn config(n: u8, kind: TransportKind) -> Config {
     let mut config = Config::new("test", keypair_from_seed([n; 32]).unwrap(), u64::from(n));
     config.transport = kind;
     config.wanted_peers = 0;
-    config.standings = Standings::new(|_| Standing::Member);
+    config.classifier = PeerClassifier::new(|_| PeerClass::Member);
     config.timing.gossip_heartbeat = Duration::from_millis(200);
     let listen = match kind {
         TransportKind::Memory => "/memory/0",
@@ -56,7 +57,7 @@ impl Node {
         format!("{}/p2p/{}", self.address, self.id()).parse().unwrap()
     }
 
-    /// Waits for an event of which `pick` makes something.
+    /// Waits for the first event for which `pick` returns `Some`.
     pub(crate) async fn until<T>(&mut self, pick: impl FnMut(Event) -> Option<T>) -> T {
         until(&mut self.events, pick).await
     }
@@ -79,34 +80,34 @@ async fn until<T>(events: &mut Events, mut pick: impl FnMut(Event) -> Option<T>)
             }
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.expect("the awaited event did not come")
+    tokio::time::timeout(TIMEOUT, wait).await.expect("the awaited event did not come")
 }
 
-/// Connects two nodes; both have said so when this returns.
+/// Connects two nodes and waits until both have reported `PeerUp`.
 pub(crate) async fn connect(a: &mut Node, b: &mut Node) {
     a.control.dial(b.full_address()).await.unwrap();
     a.up(b.id()).await;
     b.up(a.id()).await;
 }
 
-/// Two connected nodes.
+/// Starts two connected nodes.
 pub(crate) async fn pair(kind: TransportKind) -> (Node, Node) {
     let (mut a, mut b) = (Node::new(1, kind).await, Node::new(2, kind).await);
     connect(&mut a, &mut b).await;
     (a, b)
 }
 
-/// Waits for what no event tells, such as a counter.
+/// Polls until a condition holds. Use this for state that emits no event, such as a counter value.
 pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let wait = async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, wait).await.is_ok(), "never held: {what}");
+    assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "never held: {what}");
 }
 
-/// A port of loopback that was free a moment ago.
+/// Returns a loopback address whose port was free a moment ago.
 pub(crate) fn free_tcp_address() -> Multiaddr {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();

@@ -1,11 +1,23 @@
-//! Measurements that anybody can repeat, beside what a user would take instead: `make bench`.
+//! Reproducible benchmarks of mesh30k against established systems. Run them with `make bench`.
+//!
+//! | module | measures | baseline |
+//! |---|---|---|
+//! | [`arrival`] | how close to a target time agents act (simulated) | simpler scheduling strategies |
+//! | [`ledger`] | replicated writes, transfers, failover, catch-up | etcd, PostgreSQL |
+//! | [`mesh`] | startup, idle cost and event timing of real nodes | processes that only sleep |
+//! | [`messages`] | message throughput per core and between processes | NATS |
+//! | [`registry`] | agent lookups and queries under constant updates | Redis |
+//!
+//! A benchmark starts the baseline server itself, on the same host, and skips the comparison if that server is not
+//! installed. Each benchmark returns a report that can be printed as tables or serialised as JSON. [`tools`] provides
+//! the shared timing and statistics helpers.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod arrival;
+mod baseline_server;
 pub mod ledger;
 pub mod mesh;
 pub mod messages;
 pub mod program;
 pub mod registry;
-mod rival;
 pub mod tools;

@@ -1,4 +1,4 @@
-//! `mesh30k-bench`: measurements that anybody can repeat.
+//! Command-line entry point of `mesh30k-bench`.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 use std::io::Write as _;
@@ -11,16 +11,17 @@ use clap::{Args, Parser, Subcommand};
 use mesh30k_bench::arrival::command::{self as arrival, ArrivalOptions};
 use mesh30k_bench::ledger::{self, LedgerOptions, replica};
 use mesh30k_bench::mesh::{self, MeshOptions};
-use mesh30k_bench::messages::{self, MessagesOptions, Part};
+use mesh30k_bench::messages::{self, MessagesOptions};
 use mesh30k_bench::registry::{self, RegistryOptions};
-use mesh30k_sim::{Scenario, StrategyKind};
+use mesh30k_sim::Scenario;
+use mesh30k_sim::StrategyKind;
 use serde::Serialize;
 
-/// Measurements that anybody can repeat, beside what a user would take instead.
+/// Run reproducible benchmarks that compare mesh30k with established systems.
 #[derive(Parser)]
 #[command(name = "mesh30k-bench", version)]
 struct Cli {
-    /// Print JSON instead of tables.
+    /// Print JSON instead of text.
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -29,147 +30,145 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Bench {
-    /// The registry with 30,000 agents and 6,000 changes a second, beside Redis.
+    /// Benchmark the registry against Redis, with 30,000 agents and 6,000 updates per second.
     #[command(after_help = "Example: mesh30k-bench registry --runs 5")]
     Registry(RunArgs),
-    /// Arrival at T: strategies, scenarios and seeds under a virtual clock; tables, CSV, JSON and a figure.
-    #[command(after_help = "Examples:\n  mesh30k-bench arrival --out arrival\n  mesh30k-bench arrival \
-                            --agents 3000 --waves 20 --runs 3 --scenarios mixed,replayed --out small\nA bench that is \
-                            stopped goes on where it was when it is started again with the same arguments.")]
+    /// Simulate event timing for each strategy and scenario; write tables, CSV, JSON and charts.
+    #[command(after_help = "Examples:\n  mesh30k-bench arrival --out arrival\n  mesh30k-bench arrival --agents 3000 \
+         --waves 20 --runs 3 --scenarios mixed,replayed --out small\nTo resume an interrupted benchmark, run it \
+         again with the same arguments.")]
     Arrival(ArrivalArgs),
-    /// Messages a second, decided by one core and carried between processes, beside NATS.
+    /// Benchmark message throughput on one core, and between processes against NATS.
     #[command(after_help = "Example: mesh30k-bench messages --runs 5")]
     Messages(MessagesArgs),
-    /// A whole mesh of processes: how it forms, idles and lets its agents act at one instant, beside the machine itself.
+    /// Benchmark startup, idle cost and event timing of a mesh of real node processes.
     #[command(after_help = "Example: mesh30k-bench mesh --nodes 100 --agents 30000 --cascades 20")]
     Mesh(MeshArgs),
-    /// Replicated writes, signed transfers to final and a leader that dies, beside etcd and PostgreSQL; nodes that catch up.
+    /// Benchmark ledger writes, transfers, failover and catch-up against etcd and PostgreSQL.
     #[command(after_help = "Example: mesh30k-bench ledger --out ledger")]
     Ledger(LedgerArgs),
 }
 
-/// What of the ledger is measured.
+/// Arguments of the ledger benchmark.
 #[derive(Args)]
 struct LedgerArgs {
-    /// Parts with commas between them: writes, transfers, gaps, catch-up; without it all.
+    /// Comma-separated parts to run: writes, transfers, gaps (failover), catch-up. Default: all.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     parts: Vec<ledger::Part>,
-    /// Seconds of each load of writes, after its warm-up.
+    /// Duration of each write measurement in seconds, excluding warm-up.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=600))]
     write_seconds: u64,
-    /// Seconds of the transfers, after their warm-up.
+    /// Duration of each transfer measurement in seconds, excluding warm-up.
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Validators of the transfers to final.
+    /// Comma-separated validator counts at which to measure transfers.
     #[arg(long, value_delimiter = ',', default_values_t = [4, 3])]
     validators: Vec<usize>,
-    /// Leaders killed on either side.
+    /// Number of times to kill the leader of each system.
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u64).range(1..=15))]
     kills: u64,
-    /// Accounts of the state that nodes catch up with.
+    /// Number of accounts in the state for the catch-up measurement.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     accounts: u64,
-    /// Runs of writes and transfers, of which the median is shown.
+    /// Number of write and transfer runs; the median is reported.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
     runs: u64,
-    /// The program whose nodes are measured; the `mesh30k` beside this one when none is given.
+    /// Node binary to measure. Default: the `mesh30k` next to this executable.
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// Folder for CSV and JSON.
+    /// Write CSV and JSON results to this directory.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// The part of one member of the log by itself, as JSON; the measurement starts these itself.
+    /// Run as one member of the replicated log, with this JSON configuration (internal).
     #[arg(long, hide = true)]
     member: Option<String>,
 }
 
-/// How long and how often.
+/// Duration and number of runs.
 #[derive(Args, Clone, Copy)]
 struct RunArgs {
-    /// Seconds of each measurement.
+    /// Duration of each measurement in seconds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=60))]
     seconds: u64,
-    /// Runs, of which the median is shown.
+    /// Number of runs; the median is reported.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100))]
     runs: u64,
 }
 
-/// What of messages is measured.
+/// Arguments of the message benchmark.
 #[derive(Args)]
 struct MessagesArgs {
     #[command(flatten)]
     run: RunArgs,
-    /// Only what one core decides, no sockets.
+    /// Measure only single-core processing, without sockets.
     #[arg(long)]
     core_only: bool,
-    /// The part of one process of the measurement, as JSON; the measurement starts these itself.
+    /// Run as a sender or receiver process, with this JSON configuration (internal).
     #[arg(long, hide = true)]
     part: Option<String>,
 }
 
-/// How large the mesh is, and what is done with it.
+/// Arguments of the mesh benchmark.
 #[derive(Args)]
 struct MeshArgs {
-    /// Node processes, up to 128.
+    /// Number of node processes, up to 128.
     #[arg(long, default_value_t = 100)]
     nodes: usize,
-    /// Agents in all, spread over the nodes.
+    /// Total number of agents, spread evenly over the nodes.
     #[arg(long, default_value_t = 30_000)]
     agents: u32,
-    /// Nodes that vote on blocks.
+    /// Number of nodes that are validators.
     #[arg(long, default_value_t = 4)]
     validators: usize,
-    /// Cascades (hold), one after another.
+    /// Number of cascades to run in sequence, with the hold strategy.
     #[arg(long, default_value_t = 20)]
     cascades: u32,
-    /// Seconds for which the idle mesh is watched.
+    /// Time to observe the idle mesh, in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     idle: u64,
-    /// Where it keeps its files, which then stay; a temporary folder when none is given.
+    /// Keep the network's files in this directory. Default: a temporary directory.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The program whose nodes are measured; the `mesh30k` beside this one when none is given.
+    /// Node binary to measure. Default: the `mesh30k` next to this executable.
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// The part of one bare process, which only sleeps; the measurement starts these itself.
-    #[arg(long, hide = true)]
-    sleeper: bool,
 }
 
-/// What of arrival is measured.
+/// Arguments of the arrival benchmark.
 #[derive(Args)]
 struct ArrivalArgs {
-    /// Agents, up to a million.
+    /// Number of agents, up to 1,000,000.
     #[arg(long, default_value_t = 30_000)]
     agents: u32,
-    /// Events of a run, each to everybody; a hundred are an hour.
+    /// Events per run, each sent to all agents; 100 events are about one simulated hour.
     #[arg(long, default_value_t = 100)]
     waves: u32,
-    /// Runs, of which the median is shown.
+    /// Number of runs; the median is reported.
     #[arg(long, default_value_t = 5)]
     runs: u32,
-    /// Seed of the first run; each further run has the next one.
+    /// Seed of the first run; each later run adds 1.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Scenarios with commas between them; without it mixed, replayed, liars, slowdown and coordinator-killed.
+    /// Comma-separated scenarios. Default: mixed, replayed, liars, slowdown, coordinator-killed.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     scenarios: Vec<Scenario>,
-    /// Strategies with commas between them; without it all four.
+    /// Comma-separated strategies. Default: all four.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     strategies: Vec<StrategyKind>,
-    /// Wanted probabilities at which promises are held against what was kept (mixed and replayed scenario).
+    /// Target probabilities for calibration. Each is compared with the observed on-time rate in the mixed and replayed
+    /// scenarios.
     #[arg(long, value_delimiter = ',', value_name = "P", default_values_t = [0.5, 0.9, 0.95, 0.99, 0.999])]
     calibration: Vec<f64>,
-    /// No runs for the calibration.
+    /// Skip the calibration runs.
     #[arg(long, conflicts_with = "calibration")]
     no_calibration: bool,
-    /// No cascades at once.
+    /// Skip the latency measurement of immediate cascades.
     #[arg(long)]
     no_cascades: bool,
-    /// Runs at once; each needs memory of its own. One a core when left out.
+    /// Number of parallel runs. More runs need more memory. Default: one per core.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=64))]
     threads: Option<u8>,
-    /// Folder for finished runs, tables, figures, CSV and JSON.
+    /// Directory for completed runs, tables, charts, CSV and JSON.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }
@@ -221,7 +220,7 @@ impl ArrivalArgs {
 impl MessagesArgs {
     fn run(self, json: bool) -> Result<()> {
         if let Some(part) = self.part {
-            let part: Part = serde_json::from_str(&part)?;
+            let part = serde_json::from_str(&part)?;
             return messages::child::run(&part);
         }
         let options =
@@ -254,9 +253,6 @@ impl LedgerArgs {
 
 impl MeshArgs {
     fn run(self, json: bool) -> Result<()> {
-        if self.sleeper {
-            return mesh::sleepers::sleep_as_told();
-        }
         let report = mesh::run(&MeshOptions {
             nodes: self.nodes,
             agents: self.agents,
@@ -271,7 +267,7 @@ impl MeshArgs {
     }
 }
 
-/// The report, for a program or for people.
+/// Prints the report as JSON or as text.
 fn print(json: bool, report: &impl Serialize, lines: &[String]) -> Result<()> {
     let mut out = std::io::stdout();
     if json {
@@ -282,7 +278,7 @@ fn print(json: bool, report: &impl Serialize, lines: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Progress is for people.
+/// Prints a progress message, unless the output is JSON.
 fn tell(json: bool, text: &str) {
     if !json {
         println!("{text}");
@@ -302,11 +298,12 @@ fn main() -> ExitCode {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::CommandFactory as _;
 
+    use super::*;
+
     #[test]
-    fn every_measurement_has_examples_that_parse() {
+    fn every_subcommand_has_parsable_examples() {
         Cli::command().debug_assert();
         for command in Cli::command().get_subcommands() {
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();

@@ -1,26 +1,30 @@
-//! Which programs a measurement starts.
+//! Locates the executables that benchmarks start.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-/// This program: it plays the small parts of a measurement itself.
+/// Returns the path of this executable. Benchmarks also run it as their helper processes.
 ///
 /// # Errors
-/// The operating system does not say where it is.
+/// Fails if the operating system cannot report the path.
 pub fn this() -> Result<PathBuf> {
-    std::env::current_exe().context("finding this program")
+    std::env::current_exe().context("cannot locate the current executable")
 }
 
-/// The program whose nodes are measured: the one that was named, else the `mesh30k` that was built beside this one.
+/// Returns the node binary to measure: `named` if given, or else the `mesh30k` next to this executable.
 ///
 /// # Errors
-/// There is none.
+/// Fails if the file does not exist.
 pub fn mesh30k(named: Option<&Path>) -> Result<PathBuf> {
     let program = match named {
-        Some(named) => std::path::absolute(named).context("finding the program to be measured")?,
+        Some(named) => std::path::absolute(named).context("cannot resolve the path of the node binary")?,
         None => this()?.with_file_name("mesh30k"),
     };
-    ensure!(program.is_file(), "there is no {}; `make bench` builds it, --program names another", program.display());
+    ensure!(
+        program.is_file(),
+        "{} does not exist; build it with `make bench`, or pass another binary with --program",
+        program.display()
+    );
     Ok(program)
 }

@@ -1,5 +1,5 @@
-//! What every measurement needs: the clock, the cost, the spread.
-#![expect(clippy::disallowed_methods, reason = "a measurement reads the clock")]
+//! Shared benchmark helpers: timing, CPU and memory use, and latency statistics.
+#![expect(clippy::disallowed_methods, reason = "benchmarks need the real clock")]
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -7,72 +7,73 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use serde::Serialize;
 
-/// The machine's monotonic clock.
+/// Reads the monotonic clock.
 #[must_use]
 pub fn now() -> Instant {
     Instant::now()
 }
 
-/// Waits for an instant by looking at the clock all the time: a timer would be late by more than what is measured.
+/// Busy-waits until `at`. Sleeping is too imprecise: the wake-up delay would exceed the measured latencies.
 pub fn spin_until(at: Instant) {
     while now() < at {
         std::hint::spin_loop();
     }
 }
 
-/// Processor time that the living threads of a process have used, user and system together.
+/// Returns the user and system CPU time of a process's running threads.
 ///
 /// # Errors
-/// No such process.
+/// Fails if the process does not exist.
 pub fn cpu_of(pid: u32) -> Result<Duration> {
     let mut sum = Duration::ZERO;
-    for thread in fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("process {pid} is gone"))? {
+    for thread in fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("process {pid} does not exist"))? {
         sum += cpu_in(&thread?.path().join("schedstat").display().to_string()).unwrap_or_default();
     }
     Ok(sum)
 }
 
-/// Processor time that the calling thread has used.
+/// Returns the CPU time of the calling thread.
 ///
 /// # Errors
-/// `/proc` can't be read.
+/// Fails if `/proc` cannot be read.
 pub fn cpu_of_thread() -> Result<Duration> {
     cpu_in("/proc/thread-self/schedstat")
 }
 
 fn cpu_in(path: &str) -> Result<Duration> {
-    let text = fs::read_to_string(path).with_context(|| format!("{path} can't be read"))?;
+    let text = fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;
     let nanos = text.split_whitespace().next().and_then(|nanos| nanos.parse().ok());
-    nanos.map(Duration::from_nanos).with_context(|| format!("{path} holds no time"))
+    nanos.map(Duration::from_nanos).with_context(|| format!("cannot parse the CPU time in {path}"))
 }
 
-/// Memory of a process that is in RAM, in bytes.
+/// Returns the resident set size of a process, in bytes.
 ///
 /// # Errors
-/// No such process.
+/// Fails if the process does not exist.
 pub fn rss_of(pid: u32) -> Result<u64> {
     let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).with_context(|| format!("{path} can't be read"))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("a process without memory")?;
-    let kib: u64 = line.split_whitespace().next().and_then(|kib| kib.parse().ok()).context("no number of KiB")?;
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("process status has no VmRSS line")?;
+    let kib: u64 =
+        line.split_whitespace().next().and_then(|kib| kib.parse().ok()).context("cannot parse the VmRSS value")?;
     Ok(kib << 10)
 }
 
-/// How durations are spread.
+/// Summary statistics of a set of durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Spread {
-    /// How many were measured.
+pub struct LatencyStats {
+    /// Number of samples.
     pub count: u64,
-    /// Median, microseconds.
+    /// Median, in microseconds.
     pub p50_us: f64,
-    /// 99th percentile (nearest rank), microseconds.
+    /// 99th percentile (nearest rank), in microseconds.
     pub p99_us: f64,
-    /// The longest, microseconds.
+    /// Maximum, in microseconds.
     pub max_us: f64,
 }
 
-impl Spread {
-    /// The spread of these; zeros when there are none.
+impl LatencyStats {
+    /// Computes the statistics. All fields are zero for empty input.
     #[must_use]
     pub fn of(mut taken: Vec<Duration>) -> Self {
         taken.sort_unstable();
@@ -84,25 +85,25 @@ impl Spread {
     }
 }
 
-/// The middle one of an odd number of figures, the higher middle one of an even number; 0 of none.
+/// Returns the median: the upper middle value for an even count, and 0 for empty input.
 #[must_use]
-pub fn median(mut figures: Vec<f64>) -> f64 {
-    figures.sort_by(f64::total_cmp);
-    figures.get(figures.len() / 2).copied().unwrap_or(0.0)
+pub fn median(mut samples: Vec<f64>) -> f64 {
+    samples.sort_by(f64::total_cmp);
+    samples.get(samples.len() / 2).copied().unwrap_or(0.0)
 }
 
-/// A small generator of reproducible numbers (SplitMix64): the same records for both sides, every time.
+/// A seeded random number generator (SplitMix64). It makes the benchmark data reproducible.
 #[derive(Clone, Debug)]
-pub struct Numbers(u64);
+pub struct SplitMix64(u64);
 
-impl Numbers {
-    /// Begins with this seed.
+impl SplitMix64 {
+    /// Creates a generator from a seed.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A number below `bound`; 0 for a bound of 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -117,10 +118,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spreads_are_by_nearest_rank_and_own_costs_are_seen() {
-        let spread = Spread::of((1..=200).rev().map(Duration::from_micros).collect());
+    fn computes_percentiles_and_resource_usage() {
+        let spread = LatencyStats::of((1..=200).rev().map(Duration::from_micros).collect());
         assert_eq!((spread.count, spread.p50_us, spread.p99_us, spread.max_us), (200, 100.0, 198.0, 200.0));
-        assert_eq!(Spread::of(Vec::new()), Spread::default());
+        assert_eq!(LatencyStats::of(Vec::new()), LatencyStats::default());
         assert_eq!(median(vec![3.0, 1.0, 2.0]), 2.0);
         let block = std::hint::black_box(vec![1_u8; 8 << 20]);
         assert!(rss_of(std::process::id()).unwrap() > block.len() as u64);
@@ -128,7 +129,7 @@ mod tests {
         spin_until(now() + Duration::from_millis(60));
         assert!(cpu_of_thread().unwrap() > start);
         assert!(cpu_of(std::process::id()).unwrap() >= cpu_of_thread().unwrap() - Duration::from_millis(20));
-        let mut numbers = Numbers::new(1);
+        let mut numbers = SplitMix64::new(1);
         assert!((0..1_000).all(|_| numbers.below(7) < 7) && numbers.below(0) == 0);
     }
 }

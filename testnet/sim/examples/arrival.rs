@@ -1,9 +1,11 @@
-//! Runs the simulation and prints its report as JSON:
-//! `cargo run --release -p mesh30k-sim --example arrival -- [seed] [agents] [waves] [scenario] [strategy...]`.
+//! Runs a simulation and prints its report as JSON.
+//!
+//! Usage: `cargo run --release -p mesh30k-sim --example arrival -- [seed] [agents] [waves] [scenario] [strategy...]`
 
 use std::process::ExitCode;
 
-use mesh30k_sim::{SimConfig, SimError, StrategyKind};
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{SimConfig, SimError};
 
 fn config() -> Result<SimConfig, SimError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -1,18 +1,22 @@
-//! The lead that plans choose, beside the shortest that would have done: the same events on the same measured delays, lived again
-//! with other leads. `cargo run --release -p mesh30k-sim --example lead -- [agents] [events]`.
+//! Compares the planned lead time with the shortest sufficient one. It finds the latter by bisection, replaying the
+//! same events and recorded delays.
+//!
+//! Usage: `cargo run --release -p mesh30k-sim --example lead -- [agents] [events]`
 
-use mesh30k_sim::{Scenario, SimConfig, SimError, StrategyKind};
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{Scenario, SimConfig, SimError};
 
 const WANTED: f64 = 0.99;
 const BISECTIONS: u32 = 5;
 
-/// The share that arrived with this lead, and the lead that the plans would have chosen.
+/// Runs the simulation with a fixed lead time. Returns the fraction of agents that released within 10 ms of the target
+/// time, and the planner's own choice of lead time.
 fn live(config: &SimConfig, lead_us: i64) -> Result<(f64, i64), SimError> {
     let report = mesh30k_sim::run(&SimConfig { lead_us: Some(lead_us), ..config.clone() })?;
     let Some(run) = report.strategies.values().next() else { return Ok((0.0, 0)) };
     let enrolled = run.counts.enrolled as f64;
-    let (share, foretold) = (run.counts.within_10ms as f64 / enrolled, run.predicted_within_10ms / enrolled);
-    println!("{:>6} ms  arrived {:6.2} %  foretold {:6.2} %", lead_us / 1_000, share * 100.0, foretold * 100.0);
+    let (share, predicted) = (run.counts.within_10ms as f64 / enrolled, run.predicted_within_10ms / enrolled);
+    println!("{:>6} ms  on time {:6.2} %  predicted {:6.2} %", lead_us / 1_000, share * 100.0, predicted * 100.0);
     Ok((share, run.planned_lead_us))
 }
 
@@ -35,9 +39,13 @@ fn main() -> Result<(), SimError> {
         }
     }
     if enough_us == 2 * planned_us {
-        println!("planned {} ms; twice as much does not bring 99 %", planned_us / 1_000);
+        println!("planned lead time {} ms; even twice that does not reach 99 % on time", planned_us / 1_000);
     } else {
-        println!("planned {} ms; in hindsight {} ms bring 99 %", planned_us / 1_000, enough_us / 1_000);
+        println!(
+            "planned lead time {} ms; {} ms is enough to reach 99 % on time",
+            planned_us / 1_000,
+            enough_us / 1_000
+        );
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! How fast the tree itself is: events that are sent at once and need no work.
+//! Latency of the delivery tree, measured with immediate cascades. These events are dispatched without a lead time and
+//! require no work.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +7,11 @@ use mesh30k_ledger::types::Scope;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{SimConfig, SimError};
-use crate::strategies::StrategyKind;
+use crate::strategy::StrategyKind;
 use crate::world;
 
-/// A few quantiles of durations, microseconds, by nearest rank; null where more than the rest never came.
+/// Latency quantiles (nearest rank), in microseconds. Lost messages have infinite latency, and an infinite quantile is
+/// null.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latency {
     pub p50_us: Option<i64>,
@@ -18,60 +20,63 @@ pub struct Latency {
     pub p999_us: Option<i64>,
 }
 
-/// What came of a run of cascades. Agents that were dead or gone are left out, whoever else is silent counts as forever.
+/// The results of a cascade run. Agents that were dead or had left are excluded. Any other agent that does not respond
+/// counts as infinite latency.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CascadeReport {
     pub seed: u64,
     pub agents: u32,
     pub waves: u32,
-    /// Agents of all events that were neither dead nor gone.
+    /// Number of agents that were alive and present, summed over all events.
     pub alive: u64,
-    /// From the orchestrator's sending to the agent's receipt.
+    /// Latency from the orchestrator to an agent.
     pub delivery: Latency,
-    /// From the orchestrator's sending, to the agent, and its word back up to the orchestrator, without the time in which
-    /// parents wait for others before they pass on a sum.
+    /// Round-trip latency between the orchestrator and an agent. It excludes the aggregation delay at cluster leads and
+    /// coordinators.
     pub round_trip: Latency,
-    /// From the orchestrator's sending to its first summary, over events: who never answers holds it up to the deadline.
+    /// Time from dispatch to the orchestrator's first summary, with one sample per event. An unresponsive agent delays
+    /// the summary until the deadline.
     pub folded: Latency,
-    /// Releases in the first summaries.
+    /// Number of releases counted in the first summaries.
     pub folded_released: u64,
-    /// Everybody enrolled.
+    /// Number of enrolled agents, summed over all events.
     pub enrolled: u64,
 }
 
-/// Sends `config.waves` cascades at once, each to everybody, whatever the work.
+/// Simulates `config.waves` immediate cascades to all agents, with no work.
 ///
 /// # Errors
-/// As [`crate::run`].
+/// Same as [`crate::run`].
 pub fn run_cascades(config: &SimConfig, progress: &(dyn Fn(u32) + Sync)) -> Result<CascadeReport, SimError> {
     config.check()?;
     let config = SimConfig { at_once: true, ..config.clone() };
-    // Thrown with T in the past of every lead, so each sends as soon as it hears of it.
+    // Use the throw strategy with a target time in the past. Each cluster lead then forwards the event immediately.
     world::run_cascades(&config, StrategyKind::LearnedThrow, &|_, counted| progress(counted))
 }
 
-/// One agent in the event under way, microseconds since the orchestrator sent.
+/// One agent's timestamps for the current event, in microseconds since dispatch.
 #[derive(Clone, Copy, Debug, Default)]
-struct Stop {
+struct AgentTimes {
     received_us: Option<i64>,
-    /// Its word reached its lead.
+    /// Time at which the agent's reply reached its cluster lead.
     heard_us: Option<i64>,
 }
 
-/// One event under way.
+/// Timestamps of the event in flight.
 #[derive(Debug, Default)]
 struct Flight {
     sent_us: i64,
-    stops: Vec<Stop>,
-    /// When each parent's first summary left, and how long it was under way.
+    stops: Vec<AgentTimes>,
+    /// Maps each cluster or sector to the send time of its first summary. `way_up_us` holds that summary's transit
+    /// time.
     left_us: BTreeMap<Scope, i64>,
     way_up_us: BTreeMap<Scope, i64>,
     folded: Option<(i64, u32)>,
 }
 
-/// Watches the events of a run of cascades, one at a time: they are far enough apart.
+/// Records the latencies of a cascade run. It tracks one event at a time, because events never overlap.
 #[derive(Debug, Default)]
-pub(crate) struct CascadeWatch {
+pub(crate) struct CascadeRecorder {
     flight: Flight,
     delivery_us: Vec<i64>,
     round_trip_us: Vec<i64>,
@@ -80,17 +85,17 @@ pub(crate) struct CascadeWatch {
     enrolled: u64,
 }
 
-/// Stands for what never came.
+/// Sentinel for a message that never arrived.
 const NEVER: i64 = i64::MAX;
 
-impl CascadeWatch {
-    /// The orchestrator sends.
+impl CascadeRecorder {
+    /// Records that the orchestrator dispatched an event.
     pub(crate) fn sent(&mut self, now_us: i64, agents: u32) {
-        let stops = vec![Stop::default(); agents as usize];
+        let stops = vec![AgentTimes::default(); agents as usize];
         self.flight = Flight { sent_us: now_us, stops, ..Flight::default() };
     }
 
-    /// The prepare reached an agent.
+    /// Records that the prepare message reached an agent.
     pub(crate) fn received(&mut self, agent: u32, at_us: i64) {
         let since_us = at_us - self.flight.sent_us;
         if let Some(stop) = self.flight.stops.get_mut(agent as usize) {
@@ -98,7 +103,7 @@ impl CascadeWatch {
         }
     }
 
-    /// An agent's word that it is ready reached its lead.
+    /// Records that an agent's ARMED reply reached its cluster lead.
     pub(crate) fn heard(&mut self, agent: u32, at_us: i64) {
         let since_us = at_us - self.flight.sent_us;
         if let Some(stop) = self.flight.stops.get_mut(agent as usize) {
@@ -106,7 +111,7 @@ impl CascadeWatch {
         }
     }
 
-    /// A summary leaves its sender.
+    /// Records that a summary was sent.
     pub(crate) fn folded(&mut self, from: Scope, now_us: i64, released: u32) {
         self.flight.left_us.entry(from).or_insert(now_us);
         if from == Scope::Global && self.flight.folded.is_none() {
@@ -114,14 +119,14 @@ impl CascadeWatch {
         }
     }
 
-    /// A summary reaches its parent.
+    /// Records that a summary reached its parent.
     pub(crate) fn delivered(&mut self, from: Scope, now_us: i64) {
         if let Some(left_us) = self.flight.left_us.get(&from) {
             self.flight.way_up_us.entry(from).or_insert(now_us - left_us);
         }
     }
 
-    /// The event is over: these were alive, each with its cluster and its sector.
+    /// Finishes the event. `alive` yields each live agent with its cluster and sector.
     pub(crate) fn close(&mut self, enrolled: u32, alive: impl Iterator<Item = (u32, Scope, Scope)>) {
         let flight = std::mem::take(&mut self.flight);
         for (agent, cluster, sector) in alive {
@@ -168,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_by_nearest_rank_and_silence_is_forever() {
+    fn quantiles_treat_missing_replies_as_infinite() {
         let latency = Latency::of((1..=1_000).rev().collect());
         let all = [latency.p50_us, latency.p95_us, latency.p99_us, latency.p999_us];
         assert_eq!(all, [Some(500), Some(950), Some(990), Some(999)]);
@@ -178,11 +183,11 @@ mod tests {
     }
 
     #[test]
-    fn a_round_trip_needs_the_word_and_both_ways_up() {
+    fn round_trip_requires_reply_and_both_summaries() {
         use mesh30k_ledger::types::{ClusterId, SectorId};
         let sector = Scope::Sector(SectorId(0));
         let cluster = Scope::Cluster(ClusterId { sector: SectorId(0), index: 0 });
-        let mut watch = CascadeWatch::default();
+        let mut watch = CascadeRecorder::default();
         watch.sent(1_000, 2);
         watch.received(0, 1_060);
         watch.heard(0, 1_075);

@@ -1,4 +1,4 @@
-//! Who is a member when: sessions of a real open network (Tor relays), one node of the trace for each agent.
+//! Membership churn, replayed from a trace of Tor relay sessions. Each agent follows one node of the trace.
 
 use std::sync::OnceLock;
 
@@ -8,13 +8,14 @@ use crate::trace::{field, rows};
 
 const CHURN: (&str, &[u8]) = ("churn.csv.gz", include_bytes!("../data/churn.csv.gz"));
 const HOUR_US: i64 = 3_600_000_000;
-/// Hours of the trace, and from which of them a run may start.
+/// Length of the trace, in hours.
 const TRACE_H: u32 = 672;
 const LATEST_START_H: u32 = 600;
-/// How long after an agent has gone the roster knows: beats missed, the change ordered by the sector.
+/// Delay between an agent's departure and its removal from the roster. It models the heartbeat timeout and the sector's
+/// Raft commit.
 pub(crate) const NOTICE_US: i64 = 30_000_000;
 
-/// Sessions of the trace's nodes, in hours; each node's in order.
+/// The sessions of each node in the trace, as sorted ranges of hours.
 #[derive(Debug)]
 pub(crate) struct Churn {
     nodes: Vec<Vec<(u32, u32)>>,
@@ -37,12 +38,13 @@ impl Churn {
         Ok(TRACE.get_or_init(|| Self { nodes }))
     }
 
-    /// Sessions of an agent within `span_us` from the start, microseconds since then; at least one.
+    /// Returns an agent's sessions that overlap the first `span_us` of the run, in microseconds since the start. The
+    /// result is never empty.
     pub(crate) fn sessions_us(&self, seed: u64, agent: u32, span_us: i64) -> Vec<(i64, i64)> {
         let draws = Draws::new(seed, u64::from(agent) + 1);
         let first_h = (Draws::new(seed, 0).bits(Label::Churn, u64::MAX) % u64::from(LATEST_START_H)) as u32;
         let last_h = first_h + (span_us / HOUR_US) as u32 + 1;
-        // The trace says nothing of minutes: what was first seen, or missed, in an hour changed anywhere in the one before.
+        // The trace has hourly resolution, so place each change at a random time in the hour before it was observed.
         let within = |hour: u32| {
             let minutes = draws.unit(Label::Churn, u64::from(hour));
             (i64::from(hour) - i64::from(first_h) - 1) * HOUR_US + (minutes * HOUR_US as f64) as i64
@@ -54,7 +56,7 @@ impl Churn {
                 .filter(|(from, to)| *from < last_h && *to > first_h)
                 .map(|(from, to)| {
                     let begins = if *from <= first_h { i64::MIN } else { within(*from) };
-                    // What the trace's end cuts off did not end there.
+                    // Treat a session that is still open at the end of the trace as never ending.
                     let ends = if *to >= TRACE_H { i64::MAX } else { within(*to) };
                     (begins, ends)
                 })
@@ -73,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn about_one_in_a_hundred_leaves_in_an_hour() {
+    fn about_one_percent_leave_per_hour() {
         let churn = Churn::embedded().unwrap();
         let (mut present, mut left) = (0, 0);
         for agent in 0..20_000 {

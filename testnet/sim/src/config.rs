@@ -1,37 +1,37 @@
-//! What is simulated.
+//! Simulation configuration, scenarios and errors.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use mesh30k_core::hosted::{Replay, ReplayError};
+use mesh30k_emulator::{Replay, ReplayError};
 use mesh30k_ledger::types::ChainIdError;
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
 use crate::delays::DelayFileError;
-use crate::strategies::StrategyKind;
+use crate::strategy::StrategyKind;
 
-/// Largest mesh the simulator accepts.
+/// Maximum number of agents.
 pub const MAX_AGENTS: u32 = 1_000_000;
-/// Most waves of a run.
+/// Maximum number of events per run.
 pub const MAX_WAVES: u32 = 1_000;
 
-/// What goes wrong, and where the last hops come from.
+/// The fault model and the source of last-hop delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// The model: asymmetric paths, queues, congestion, other routes, spikes, loss, cold starts, pauses, dead agents,
-    /// stalled leads, timer ticks, clock steps, errors of provider time.
+    /// The default model: asymmetric paths, queueing, congestion, route changes, latency spikes, packet loss, cold
+    /// starts, pauses, dead agents, stalled cluster leads, timer granularity, clock steps and time service errors.
     Mixed,
-    /// Measured last hops; joins and leaves, distances and weights of events from traces.
+    /// Uses measured last-hop delays. Churn, event intervals and event weights come from traces.
     Replayed,
-    /// Mixed, and a tenth of the leads are off by 200 ms.
+    /// Like `Mixed`, but 10 % of cluster leads report a time that is off by 200 ms.
     Liars,
-    /// Mixed, and in the middle half of the agents become 1.5 times slower at once.
+    /// Like `Mixed`, but half of the agents become 1.5 times slower halfway through the run.
     Slowdown,
-    /// Mixed, and a coordinator is killed shortly before each T.
+    /// Like `Mixed`, but a coordinator is killed shortly before each event's target time.
     CoordinatorKilled,
-    /// Mixed, and a twentieth of the leads stall for two seconds before each T.
+    /// Like `Mixed`, but 5 % of cluster leads stall for two seconds before each event's target time.
     LeadStalled,
 }
 
@@ -67,57 +67,60 @@ impl FromStr for Scenario {
     }
 }
 
-/// A rule broken on purpose, to see that its invariant notices.
+/// An injected bug, used to test that the corresponding invariant detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Plant {
-    /// Leads ask for a release 40 ms early, the most that an agent's own time service lets pass.
+pub enum InjectedBug {
+    /// Cluster leads request a release 40 ms early. The error is kept small because an agent would detect a larger one
+    /// with its own time service.
     EarlyRelease,
-    /// Hosts run a slot a second time.
+    /// Hosts release an agent's result twice.
     SecondRelease,
-    /// Leads lose answers that reached them.
+    /// Cluster leads drop answers after receiving them.
     LostAck,
-    /// A coordinator forgets a cluster.
+    /// A coordinator omits one cluster.
     ForgottenCluster,
-    /// Leads send standbys without a budget.
+    /// Cluster leads dispatch more standbys than their budget allows.
     Overspending,
 }
 
-/// A run. The same configuration gives the same trace.
+/// Configuration of a simulation run. The same configuration always gives the same trace.
 #[derive(Clone, Debug)]
 pub struct SimConfig {
-    /// Seed of everything random.
+    /// Seed for all randomness.
     pub seed: u64,
-    /// Agents; shape and classes follow from their number.
+    /// Number of agents. It determines the shape of the tree and the agents' classes.
     pub agents: u32,
-    /// Events, each to everybody.
+    /// Number of events, each sent to all agents.
     pub waves: u32,
     pub scenario: Scenario,
-    /// What is compared, each on the same waves in a mesh of its own.
+    /// Strategies to compare. Each runs the same events in a separate mesh.
     pub strategies: Vec<StrategyKind>,
-    /// Wanted probability of being armed by T; none for each strategy's own.
+    /// Target probability that an agent has finished its work by the target time. `None` uses each strategy's default.
     pub target_p: Option<f64>,
-    /// Last hops of [`Scenario::Replayed`]; none for the embedded ones.
+    /// Last-hop delays for [`Scenario::Replayed`]; `None` uses the embedded data.
     pub replay: Option<Arc<Replay>>,
-    /// From forming to the first wave, microseconds.
+    /// Time from startup to the first event, in microseconds.
     pub warm_up_us: i64,
-    /// Mean distance between two events, microseconds.
+    /// Mean interval between events, in microseconds.
     pub interval_us: i64,
-    /// Factor on the shares of dead agents and stalled leads.
+    /// Multiplier for the rates of dead agents and stalled cluster leads.
     pub fault_factor: f64,
-    /// Every how many events one has effects; zero for never.
+    /// If set to N, every Nth event has side effects. Zero disables side effects.
     pub effects_every: u32,
-    /// How long before T an event is sent, microseconds; none for ten seconds, which is also the most.
+    /// Lead time (from dispatch to the target time), in microseconds. The default is 10 seconds, which is also the
+    /// maximum.
     pub lead_us: Option<i64>,
-    /// Events are sent at once, for no T ahead, and need no work: what the tree itself takes.
+    /// Whether to send events immediately, with no lead time and no work. This measures the latency of the delivery
+    /// tree alone.
     pub at_once: bool,
-    /// A rule broken on purpose.
-    pub plant: Option<Plant>,
-    /// Threads; each strategy takes one at a time.
+    /// A bug to inject.
+    pub injected_bug: Option<InjectedBug>,
+    /// Number of threads. Each strategy runs on a single thread.
     pub threads: usize,
 }
 
 impl Default for SimConfig {
-    /// An hour of 30,000 agents in the mixed scenario.
+    /// Returns a configuration that simulates 30,000 agents for one hour in the mixed scenario.
     fn default() -> Self {
         Self {
             seed: 1,
@@ -133,18 +136,20 @@ impl Default for SimConfig {
             effects_every: 0,
             lead_us: None,
             at_once: false,
-            plant: None,
+            injected_bug: None,
             threads: 1,
         }
     }
 }
 
-/// From this size on a run is a series of cascades in quick succession instead of an hour's.
+/// In meshes with at least this many agents, events are closer together to keep the run short.
 const LARGE_MESH: u32 = 200_000;
 
 impl SimConfig {
-    /// The usual run of a mesh of this size: up to 200,000 agents events half a minute apart, above it ten seconds to form
-    /// and events five seconds apart.
+    /// Returns the default configuration for a mesh of `agents` agents.
+    ///
+    /// Below 200,000 agents, events are about half a minute apart. Larger meshes get a 10 s warm-up and events 5 s
+    /// apart.
     #[must_use]
     pub fn of_size(agents: u32) -> Self {
         let usual = Self { agents, ..Self::default() };
@@ -154,10 +159,10 @@ impl SimConfig {
         Self { warm_up_us: 10_000_000, interval_us: 5_000_000, ..usual }
     }
 
-    /// Whether it can be run.
+    /// Validates the configuration.
     ///
     /// # Errors
-    /// The first figure that cannot be meant.
+    /// Returns an error for the first value that is out of range.
     pub fn check(&self) -> Result<(), SimError> {
         for (field, value, limit) in [("agents", self.agents, MAX_AGENTS), ("waves", self.waves, MAX_WAVES)] {
             if value == 0 || value > limit {
@@ -171,39 +176,41 @@ impl SimConfig {
     }
 }
 
-/// Why a run is refused.
+/// An error that prevents a simulation from running or completing.
 #[derive(Debug, Error)]
 pub enum SimError {
-    /// A figure outside its range.
-    #[error("{field} is {value}, allowed are 1 to {limit}")]
+    /// A count is out of range.
+    #[error("{field} must be between 1 and {limit}, got {value}")]
     Field { field: &'static str, value: u32, limit: u32 },
-    /// A probability outside its range.
-    #[error("target p is {0}, allowed are 0.5 to 0.9999")]
+    /// The target probability is out of range.
+    #[error("target probability must be between 0.5 and 0.9999, got {0}")]
     TargetP(f64),
-    /// No scenario of this name.
-    #[error("{0:?} is no scenario; there are mixed, replayed, liars, slowdown, coordinator-killed and lead-stalled")]
+    /// The scenario name is unknown.
+    #[error(
+        "unknown scenario {0:?}; expected one of: mixed, replayed, liars, slowdown, coordinator-killed, lead-stalled"
+    )]
     Scenario(String),
-    /// No strategy of this name.
-    #[error("{0:?} is no strategy; there are first_draft, learned_throw, hold and hold_hedge")]
+    /// The strategy name is unknown.
+    #[error("unknown strategy {0:?}; expected one of: first_draft, learned_throw, hold, hold_hedge")]
     Strategy(String),
-    /// Delays given in a file cannot be used.
+    /// A delay file is invalid.
     #[error(transparent)]
     Delays(#[from] DelayFileError),
-    /// The simulated network's own name was refused.
-    #[error("name of the simulated network")]
+    /// The simulated network's chain id is invalid.
+    #[error("invalid chain id for the simulated network")]
     Chain(#[from] ChainIdError),
-    /// The embedded delays are unusable.
-    #[error("replayed delays")]
+    /// The delay data for replay is unusable.
+    #[error("cannot load the delays to replay")]
     Replay(#[from] ReplayError),
-    /// An embedded trace is unusable.
-    #[error("{file}, line {line}: {field:?} is not what stands there in a trace")]
+    /// An embedded trace is corrupt.
+    #[error("{file}, line {line}: invalid trace field {field:?}")]
     Trace {
         file: &'static str,
-        /// Which line, from one.
+        /// Line number, starting at 1.
         line: usize,
         field: String,
     },
-    /// A strategy's thread ended badly.
-    #[error("the run of {0} ended without a result")]
+    /// A strategy's thread failed.
+    #[error("the simulation of {0} ended without a result")]
     Lost(StrategyKind),
 }

@@ -1,4 +1,4 @@
-//! Delay series from a file of the same form as the published sets or as the embedded ones.
+//! Loads network delay series from files. It accepts the formats of the published data sets and mesh30k's own format.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -6,55 +6,56 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use flate2::read::GzDecoder;
-use mesh30k_core::hosted::{DelaySeries, Replay, ReplaySource, drawn_from_mean, drawn_from_quantiles};
+use mesh30k_emulator::{DelaySeries, Replay, ReplaySource, generate_from_mean, generate_from_quantiles};
 use thiserror::Error;
 
 use crate::config::SimError;
 
-/// Largest file that is read, unpacked.
+/// Maximum uncompressed file size.
 const MAX_BYTES: u64 = 256 << 20;
-/// Largest round trip, milliseconds.
+/// Maximum round-trip time, in milliseconds.
 const MAX_MS: f64 = 100_000.0;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Why a file of delays is refused.
+/// An error in a delay file.
 #[derive(Debug, Error)]
 pub enum DelayFileError {
-    /// It cannot be read.
-    #[error("{path}: cannot be read")]
+    /// The file cannot be read.
+    #[error("cannot read {path}")]
     Read {
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// It is larger than allowed.
-    #[error("{path}: more than {} MiB unpacked", MAX_BYTES >> 20)]
+    /// The file exceeds the size limit.
+    #[error("{path}: uncompressed size exceeds {} MiB", MAX_BYTES >> 20)]
     TooLarge { path: PathBuf },
-    /// Its first line is none of the known ones.
+    /// The header line matches no known format.
     #[error(
-        "{path}: its first line names no known columns; known are those of latency-seattle (slice,src,d0,...), \
-         latency-cities (src,dst,km,avg_ms,min_ms,max_ms,mdev_ms), latency-aws (src,dst,p50_ms,p90_ms), of the \
-         product's own files (series_id,kind,...), and the triangles of latency-planetlab, which have none"
+        "{path}: unrecognised header line; supported formats are latency-seattle (slice,src,d0,...), \
+         latency-cities (src,dst,km,avg_ms,min_ms,max_ms,mdev_ms), latency-aws (src,dst,p50_ms,p90_ms), \
+         mesh30k's own (series_id,kind,...) and latency-planetlab (a triangular matrix without a header)"
     )]
     Columns { path: PathBuf },
-    /// A field that is no round trip.
-    #[error("{path}, line {line}: {field:?} is not a round trip of 0 to {MAX_MS} milliseconds")]
+    /// A field is not a valid round-trip time.
+    #[error("{path}, line {line}: {field:?} is not a round-trip time between 0 and {MAX_MS} ms")]
     Field {
         path: PathBuf,
-        /// Which line, from one.
+        /// Line number, starting at 1.
         line: usize,
         field: String,
     },
-    /// Nothing in it can be used.
-    #[error("{path}: no series in it has enough figures")]
+    /// The file contains no usable series.
+    #[error("{path}: no series has enough samples")]
     Empty { path: PathBuf },
 }
 
-/// The embedded series with those of every source that a file brings put in their place.
+/// Loads the embedded series and overrides them with `files`. A file replaces all embedded series from the same source.
 ///
 /// # Errors
-/// [`SimError::Delays`] when a file cannot be used; [`SimError::Replay`] when a class has no series left.
+/// Returns [`SimError::Delays`] if a file is invalid, and [`SimError::Replay`] if an agent class is left without a
+/// series.
 pub fn replay_with(files: &[PathBuf]) -> Result<Arc<Replay>, SimError> {
     let mut series = Replay::embedded_series()?;
     let mut given = Vec::new();
@@ -94,18 +95,19 @@ fn text_of(path: &Path) -> Result<String, DelayFileError> {
     if length > MAX_BYTES {
         return Err(DelayFileError::TooLarge { path: path.to_owned() });
     }
-    // Windows puts a mark before text.
+    // Strip the byte order mark that Windows tools add.
     Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }
 
-/// A file with its text.
+/// The path and contents of a delay file.
 struct Table<'a> {
     path: &'a Path,
     text: &'a str,
 }
 
 impl Table<'_> {
-    /// One row a slice and source: the series of a pair goes down the file. Zero is short or not measured, so it is missing.
+    /// Parses the Seattle format, which has one row per time slice and source machine. Zeros are skipped, because they
+    /// mark round trips that were not measured or were too short to measure.
     fn seattle(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
         let mut pairs: BTreeMap<(usize, usize), Vec<u32>> = BTreeMap::new();
         for (line, text) in self.rows() {
@@ -119,25 +121,26 @@ impl Table<'_> {
                 }
             }
         }
-        let series = |samples| DelaySeries::measured_anew(ReplaySource::Seattle, samples);
+        let series = |samples| DelaySeries::deduplicated(ReplaySource::Seattle, samples);
         Ok(pairs.into_values().filter_map(series).collect())
     }
 
     fn cities(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
         self.summaries(ReplaySource::Cities, 3, |label, stats| match *stats {
-            [mean, low, high, ..] => drawn_from_mean(label, mean, low, high),
+            [mean, low, high, ..] => generate_from_mean(label, mean, low, high),
             _ => Vec::new(),
         })
     }
 
     fn aws(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
         self.summaries(ReplaySource::Aws, 2, |label, stats| match *stats {
-            [median, ninetieth, ..] => drawn_from_quantiles(label, median, ninetieth),
+            [median, ninetieth, ..] => generate_from_quantiles(label, median, ninetieth),
             _ => Vec::new(),
         })
     }
 
-    /// Two names, then figures from column `skip` on.
+    /// Parses rows of summary statistics. Each row starts with two endpoint names, and the statistics start at column
+    /// `skip`.
     fn summaries(
         &self,
         source: ReplaySource,
@@ -160,7 +163,8 @@ impl Table<'_> {
         Ok(series)
     }
 
-    /// The product's own form: a name, a kind, then samples or summary figures; the first column says which.
+    /// Parses mesh30k's own format: an id, a kind, then either samples or summary statistics. `first` is the header of
+    /// the first data column, and determines which of the two the rows contain.
     fn own(&self, first: &str) -> Result<Vec<DelaySeries>, DelayFileError> {
         let mut series = Vec::new();
         for (line, text) in self.rows() {
@@ -169,24 +173,24 @@ impl Table<'_> {
             let stats = self.numbers(line, fields.skip(1))?;
             match (first, stats.as_slice()) {
                 ("avg_ms", [mean, low, high, ..]) => {
-                    let rtt_us = drawn_from_mean(line as u64, *mean, *low, *high).into();
+                    let rtt_us = generate_from_mean(line as u64, *mean, *low, *high).into();
                     series.push(DelaySeries { source: ReplaySource::Cities, rtt_us });
                 }
                 ("p50_ms", [median, ninetieth, ..]) => {
-                    let rtt_us = drawn_from_quantiles(line as u64, *median, *ninetieth).into();
+                    let rtt_us = generate_from_quantiles(line as u64, *median, *ninetieth).into();
                     series.push(DelaySeries { source: ReplaySource::Aws, rtt_us });
                 }
                 (_, []) | ("avg_ms" | "p50_ms", _) => return Err(self.refuse(line, text)),
                 _ if id.starts_with("planetlab") => {
                     series.push(DelaySeries { source: ReplaySource::PlanetLab, rtt_us: stats.into() });
                 }
-                _ => series.extend(DelaySeries::measured_anew(ReplaySource::Seattle, stats)),
+                _ => series.extend(DelaySeries::deduplicated(ReplaySource::Seattle, stats)),
             }
         }
         Ok(series)
     }
 
-    /// An upper triangle: one figure a pair, so the distances of its row's neighbours stand for its jitter: none.
+    /// Parses an upper triangular matrix. Each pair has a single sample, so its series has no jitter.
     fn planetlab(&self) -> Result<Vec<DelaySeries>, DelayFileError> {
         let mut series = Vec::new();
         for (index, text) in self.text.lines().enumerate() {
@@ -197,7 +201,7 @@ impl Table<'_> {
         Ok(series)
     }
 
-    /// Line numbers from one, without the heading.
+    /// Returns the lines after the header, with 1-based line numbers.
     fn rows(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().enumerate().skip(1).map(|(index, text)| (index + 1, text))
     }
@@ -227,10 +231,10 @@ mod tests {
     }
 
     #[test]
-    fn every_published_form_is_read() {
+    fn parses_every_published_format() {
         let slices: String = (0..10).map(|k| format!("{k},0,0,{},0\n", 100 + 10 * (k % 3))).collect();
         let seattle = table(&format!("slice,src,d0,d1,d2\n{slices}")).seattle().unwrap();
-        // Of 0 -> 2 nothing was ever measured.
+        // The pair 0 -> 2 has only zeros, so it yields no series.
         assert_eq!(seattle.len(), 1);
         assert_eq!(seattle[0].rtt_us[..3], [100_000, 110_000, 120_000]);
         let cities = table("src,dst,km,avg_ms,min_ms,max_ms,mdev_ms\nA,B,5,12.5,10,20,1\n").cities().unwrap();
@@ -243,9 +247,9 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_field_is_named_with_its_line() {
+    fn error_names_invalid_field_and_line() {
         let error = table("src,dst,p50_ms,p90_ms\na,b,2,x\n").aws().unwrap_err();
-        assert_eq!(error.to_string(), "given.csv, line 2: \"x\" is not a round trip of 0 to 100000 milliseconds");
+        assert_eq!(error.to_string(), "given.csv, line 2: \"x\" is not a round-trip time between 0 and 100000 ms");
         assert!(table("src,dst,p50_ms,p90_ms\na,b,2,-1\n").aws().is_err());
         assert!(table("series_id,kind,avg_ms\nx,rtt_ms_stats,1\n").own("avg_ms").is_err());
     }

@@ -1,54 +1,55 @@
-//! Why a slot was missed, by the truth.
+//! Determines from ground truth why an agent missed its target time.
 
 use std::fmt;
 
-use mesh30k_core::event::Strategy;
+use mesh30k_arrival_core::event::Strategy;
 use mesh30k_ledger::types::AgentClass;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::environment::Trouble;
+use crate::environment::Fault;
 use crate::truth::Slot;
 
-/// Window outside which a release is a miss that is explained, microseconds.
+/// Largest distance from the target time that still counts as on time, in microseconds.
 pub(crate) const OMEGA_US: i64 = 10_000;
 
-/// What kept a slot out of the window.
+/// The reason why an agent did not release on time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
     /// The agent was dead.
     Dead,
-    /// The agent had left and the roster did not know yet.
+    /// The agent had left, but was still on the roster.
     Gone,
-    /// Its lead stalled, or the event reached it late.
+    /// The cluster lead stalled or received the event late.
     LateParent,
-    /// Its lead never measured its clock, or took it to be down, and did not ask it.
+    /// The cluster lead sent no prepare message. It either had no clock measurement for the agent or suspected that the
+    /// agent was down.
     NotAsked,
-    /// Asked early enough on average; a message was lost.
+    /// A lost packet delayed the agent. Otherwise the lead time would have been enough.
     Loss,
-    /// A message met a spike.
+    /// A message hit a latency spike.
     Spike,
-    /// The instance had to be started.
+    /// The agent had a cold start.
     ColdStart,
-    /// The work took more than twice its median.
+    /// The work took more than twice its median time.
     SlowWork,
-    /// The agent paused.
+    /// The agent's process paused.
     Pause,
     /// The path was congested.
     Congestion,
-    /// The lead given was too short for nothing out of the ordinary.
+    /// The lead time was too short, although no fault occurred.
     LeadTooShort,
-    /// Its clock had been set.
+    /// The agent's clock had recently stepped.
     ClockStep,
-    /// Its lead lied about the time.
+    /// The cluster lead reported a false time.
     Liar,
-    /// Its lead had its clock wrong, mostly for the asymmetry of the path.
+    /// The cluster lead misjudged the agent's clock offset, usually because the path is asymmetric.
     Asymmetry,
-    /// Armed in time and aimed well, but woken late.
+    /// The agent's timer fired late. The agent was ready in time, and its clock estimate was accurate.
     Timer,
-    /// Thrown, not held: its delay was not the predicted one.
+    /// The event used the throw strategy, and the actual delay differed from the prediction.
     Spread,
-    /// Answered with a contradiction, or kept its result back.
+    /// The agent reported a conflict or withheld its result.
     Withheld,
 }
 
@@ -73,7 +74,7 @@ impl Cause {
         Self::Withheld,
     ];
 
-    /// Its name in reports.
+    /// Returns the name used in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -114,44 +115,44 @@ impl<'de> Deserialize<'de> for Cause {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
         let known = Self::ALL.into_iter().find(|cause| cause.name() == name);
-        known.ok_or_else(|| D::Error::custom(format!("{name:?} is no cause of a miss")))
+        known.ok_or_else(|| D::Error::custom(format!("unknown miss cause {name:?}")))
     }
 }
 
-/// A slot that was missed, and why.
+/// An agent that did not release on time, and the cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Miss {
-    /// Number of the event, from zero.
+    /// Index of the event, starting at 0.
     pub wave: u32,
-    /// Who, by id.
+    /// The agent's id.
     pub agent: u64,
     pub class: AgentClass,
     pub cause: Cause,
-    /// True release minus T; none for silence.
+    /// Actual release time minus the target time; `None` if the agent never released.
     pub error_us: Option<i64>,
-    /// How long before T its lead sent; none when it did not.
+    /// Time from sending the prepare message until the target time; `None` if no message was sent.
     pub lead_us: Option<i64>,
-    /// How long before T a standby was sent; none when none was.
+    /// Time from dispatching a standby until the target time; `None` if there was no standby.
     pub standby_us: Option<i64>,
-    /// How wrong the lead had its clock.
+    /// Error in the cluster lead's estimate of the agent's clock offset.
     pub aim_us: i64,
 }
 
-/// What is known around a slot when it is explained.
+/// The facts needed to explain a miss.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Circumstances {
+pub(crate) struct MissContext {
     pub(crate) strategy: Strategy,
     pub(crate) target_us: i64,
     pub(crate) dead: bool,
     pub(crate) gone: bool,
     pub(crate) lead_stalled: bool,
     pub(crate) lead_lies: bool,
-    pub(crate) trouble: Option<Trouble>,
+    pub(crate) fault: Option<Fault>,
     pub(crate) clock_set: bool,
 }
 
-/// The cause of a miss.
-pub(crate) fn cause_of(slot: &Slot, around: &Circumstances) -> Cause {
+/// Determines the cause of a miss.
+pub(crate) fn cause_of(slot: &Slot, around: &MissContext) -> Cause {
     let late = |at: i64| at - around.target_us > OMEGA_US;
     match slot.released_us {
         None if around.gone => Cause::Gone,
@@ -165,13 +166,13 @@ pub(crate) fn cause_of(slot: &Slot, around: &Circumstances) -> Cause {
         Some(_) if around.dead => Cause::Dead,
         Some(_) if around.lead_stalled && slot.armed_us.is_some_and(late) => Cause::LateParent,
         Some(_) if around.strategy == Strategy::Throw => Cause::Spread,
-        Some(_) if slot.armed_us.is_some_and(late) => match around.trouble {
-            Some(Trouble::Loss) => Cause::Loss,
-            Some(Trouble::Spike) => Cause::Spike,
-            Some(Trouble::ColdStart) => Cause::ColdStart,
-            Some(Trouble::SlowWork) => Cause::SlowWork,
-            Some(Trouble::Pause) => Cause::Pause,
-            Some(Trouble::Congestion) => Cause::Congestion,
+        Some(_) if slot.armed_us.is_some_and(late) => match around.fault {
+            Some(Fault::Loss) => Cause::Loss,
+            Some(Fault::Spike) => Cause::Spike,
+            Some(Fault::ColdStart) => Cause::ColdStart,
+            Some(Fault::SlowWork) => Cause::SlowWork,
+            Some(Fault::Pause) => Cause::Pause,
+            Some(Fault::Congestion) => Cause::Congestion,
             None => Cause::LeadTooShort,
         },
         Some(_) if around.lead_lies => Cause::Liar,

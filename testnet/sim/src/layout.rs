@@ -1,17 +1,18 @@
-//! Who is where: agents dealt in sequence over sectors, clusters and hosts.
+//! Mesh topology: assigns agents sequentially to sectors, clusters and hosts.
 
-use mesh30k_core::event::{AgentLink, CLASSES};
+use mesh30k_arrival_core::event::{AgentLink, CLASSES};
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
 
-/// Shares of the mixed scenario in fiftieths: 30 % edge, 30 % serverless, 20 % container, 8 % GPU, 12 % Pi.
+/// Number of agents of each class, per 50 agents: 30 % edge, 30 % serverless, 20 % container, 8 % GPU, 12 % Raspberry
+/// Pi.
 const SHARES: [u32; 5] = [15, 15, 10, 4, 6];
 const CLUSTER_SIZE: u32 = 30;
 const CLUSTERS_OF_SECTOR: u32 = 10;
 const MAX_SECTORS: u32 = 100;
-/// Hosts over which a cluster is spread, so that a standby in another failure domain exists.
+/// Number of hosts per cluster. With several hosts, a standby can run in a different failure domain.
 const HOSTS_OF_CLUSTER: u32 = 3;
 
-/// The mesh's shape: sectors of equal size, the last ones perhaps smaller.
+/// The shape of the mesh. Sectors have equal size, except that the last ones may be smaller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     agents: u32,
@@ -21,7 +22,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// Two sectors at least, a hundred at most; clusters of 30, of more only where a hundred sectors are full.
+    /// Chooses 2 to 100 sectors and clusters of 30 agents. Clusters grow larger only when all 100 sectors are full.
     pub(crate) fn new(agents: u32) -> Self {
         let wanted = agents.div_ceil(CLUSTER_SIZE);
         let sectors = wanted.div_ceil(CLUSTERS_OF_SECTOR).clamp(2.min(wanted), MAX_SECTORS);
@@ -34,7 +35,7 @@ impl Layout {
         self.sectors * self.clusters_of_sector
     }
 
-    /// Hosts of all sectors: as many as clusters, three at least in each sector.
+    /// Returns the total number of hosts: one per cluster, and at least three per sector.
     pub(crate) fn hosts(&self) -> u32 {
         self.sectors * self.hosts_of_sector()
     }
@@ -55,7 +56,7 @@ impl Layout {
         ClusterId { sector: SectorId(self.sector_of(lead)), index: lead % self.clusters_of_sector }
     }
 
-    /// Position of a cluster's lead; none for a cluster that is not of this mesh.
+    /// Returns the index of a cluster's lead, or `None` if the cluster is not in this mesh.
     pub(crate) fn lead_at(&self, cluster: ClusterId) -> Option<u32> {
         let known = cluster.sector.0 < self.sectors && cluster.index < self.clusters_of_sector;
         known.then(|| cluster.sector.0 * self.clusters_of_sector + cluster.index)
@@ -67,7 +68,7 @@ impl Layout {
         self.sector_of(lead) * self.hosts_of_sector() + in_sector
     }
 
-    /// The agent as the ledger names it; ids count from one.
+    /// Returns the agent's ledger identity. Ids start at 1.
     pub(crate) fn link(&self, agent: u32) -> AgentLink {
         AgentLink {
             agent: AgentId(u64::from(agent) + 1),
@@ -77,7 +78,7 @@ impl Layout {
         }
     }
 
-    /// Agents of a cluster.
+    /// Returns the agent indices of a cluster.
     pub(crate) fn agents_of(&self, lead: u32) -> std::ops::Range<u32> {
         let first = (lead * self.cluster_size).min(self.agents);
         first..(first + self.cluster_size).min(self.agents)
@@ -88,7 +89,7 @@ pub(crate) fn position(agent: AgentId) -> u32 {
     u32::try_from(agent.0).unwrap_or(u32::MAX).saturating_sub(1)
 }
 
-/// Classes interleaved so that every stretch of 50 has the shares of the whole.
+/// Returns an agent's class. Classes are interleaved, so any 50 consecutive agents have the overall class mix.
 pub(crate) fn class_of(agent: u32) -> AgentClass {
     let position = (agent % 50 * 7) % 50;
     let mut upper = 0;
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tree_has_the_shape_of_the_overview_and_holds_everybody_once() {
+    fn tree_has_expected_shape_and_unique_agents() {
         let shape = |agents| {
             let layout = Layout::new(agents);
             (layout.sectors, layout.leads(), layout.cluster_size)
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_have_their_shares() {
+    fn classes_match_configured_mix() {
         let count = |class| (0..50).filter(|a| class_of(*a) == class).count();
         assert_eq!(CLASSES.map(count), [15, 15, 10, 4, 6, 0]);
     }

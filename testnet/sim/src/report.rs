@@ -1,82 +1,88 @@
-//! What came of a run, by the truth.
+//! Simulation results, measured against ground truth.
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::delay::ErrorHistogram;
+use mesh30k_arrival_core::delay::ErrorHistogram;
 use serde::{Deserialize, Serialize};
 
 use crate::explain::{Cause, Miss, OMEGA_US};
-use crate::strategies::StrategyKind;
+use crate::strategy::StrategyKind;
 use crate::tally::{Counts, Tally};
 
-/// A run. Counts, not rates; the denominator is everybody enrolled at dispatch, and silence is a miss.
+/// The results of a run, as raw counts. Rates should be computed over all agents enrolled at dispatch. An agent that
+/// never releases counts as a miss.
 #[derive(Debug, Serialize)]
 pub struct SimReport {
     pub scenario: String,
     pub seed: u64,
     pub agents: u32,
     pub waves: u32,
-    /// Hash of everything that happened, in order, over all strategies.
+    /// Hash of the ordered traces of all strategies.
     pub trace_hash: String,
-    /// What came of each strategy on the same events.
+    /// The results of each strategy on the same events.
     pub strategies: BTreeMap<StrategyKind, StrategyReport>,
 }
 
-/// What came of one strategy.
+/// The results of one strategy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StrategyReport {
     /// Counts over all events.
     #[serde(flatten)]
     pub counts: Counts,
-    /// Median of |error|, microseconds; null when more than half were silent.
+    /// Median absolute error, in microseconds; null if more than half of the agents never released.
     pub median_abs_us: Option<i64>,
-    /// Shortest interval that holds 95 of 100 enrolled, microseconds; null when fewer released.
+    /// Width of the shortest interval that contains the release times of 95 % of the enrolled agents, in microseconds.
+    /// Null if fewer than 95 % released.
     pub width95_us: Option<i64>,
-    /// Wanted probability of being armed by T.
+    /// Target probability that an agent has finished its work by the target time T.
     pub target_p: f64,
-    /// Mean time a result was held, of those armed early.
+    /// Mean time that an agent held its result before the target time. Only agents that finished early are included.
     pub mean_hold_ms: f64,
-    /// Standbys that did the work of somebody else.
+    /// Number of standbys that duplicated another agent's work.
     pub duplicates: u64,
-    /// Releases in the last summaries that the orchestrator had.
+    /// Number of releases in the orchestrator's final summaries.
     pub acked: u64,
-    /// Enrolled that were neither dead nor gone at T: what a prediction can be calibrated on.
+    /// Number of enrolled agents that were alive and present at T. Calibration uses only these.
     pub alive: u64,
-    /// Releases that are within 10 ms for certain, by what the mesh itself can know: |estimate| + bound.
+    /// Number of releases that were provably on time: the estimated distance from the target time plus the clock error
+    /// bound is at most 10 ms.
     pub proved: u64,
-    /// Releases within 10 ms by its estimate.
+    /// Number of releases whose estimated distance from the target time is at most 10 ms.
     pub estimated: u64,
-    /// Releases that may be within 10 ms: |estimate| - bound.
+    /// Number of releases that were possibly on time: the estimated distance from the target time minus the clock error
+    /// bound is at most 10 ms.
     pub possible: u64,
-    /// True release errors, by the buckets of [`mesh30k_core::delay::ERROR_EDGES_US`].
+    /// Histogram of true release errors, with the buckets of [`mesh30k_arrival_core::delay::ERROR_EDGES_US`].
     pub errors: ErrorHistogram,
-    /// Releases the plans promised within the window, summed.
+    /// Predicted number of releases within 10 ms of the target time, summed over all events.
     pub predicted_within_10ms: f64,
-    /// The lead that the plans would have chosen, their mean.
+    /// Mean of the planner's recommended lead times, in microseconds.
     #[serde(default)]
     pub planned_lead_us: i64,
     pub classes: BTreeMap<String, Counts>,
-    /// Why the rest is outside 10 ms.
+    /// Maps each cause to its number of misses. A miss is an agent that did not release within 10 ms of the target
+    /// time.
     pub misses: BTreeMap<Cause, u64>,
     pub per_wave: Vec<Counts>,
-    /// Messages and timers handled.
+    /// Number of messages and timers processed.
     pub steps: u64,
-    /// Mesh time simulated, seconds.
+    /// Simulated time, in seconds.
     pub mesh_s: i64,
-    /// Hash of this strategy's run.
+    /// Hash of this strategy's trace.
     pub trace_hash: String,
-    /// Rules that did not hold; empty when all did.
-    pub breaches: Vec<String>,
-    /// Some of the misses, the first of each cause first.
+    /// Invariant violations; empty if there were none.
+    pub violations: Vec<String>,
+    /// Sample misses: the first few of each cause.
     #[serde(skip)]
     pub examples: Vec<Miss>,
 }
 
-/// Events after a slow-down that are counted apart.
+/// Number of events that `after_change` covers.
 const AFTER_CHANGE: usize = 5;
 
 impl StrategyReport {
-    /// The five events from the middle on: those right after [`crate::Scenario::Slowdown`] strikes.
+    /// Returns the counts for the first five events after the midpoint of the run. [`crate::Scenario::Slowdown`] takes
+    /// effect at that point.
     #[must_use]
     pub fn after_change(&self) -> Counts {
         let mut counts = Counts::default();
@@ -86,19 +92,19 @@ impl StrategyReport {
 }
 
 impl SimReport {
-    /// Rules that did not hold in any strategy.
+    /// Returns the invariant violations of all strategies.
     #[must_use]
-    pub fn breaches(&self) -> Vec<String> {
+    pub fn violations(&self) -> Vec<String> {
         let of = |(kind, report): (&StrategyKind, &StrategyReport)| -> Vec<String> {
-            report.breaches.iter().map(|breach| format!("{kind}: {breach}")).collect()
+            report.violations.iter().map(|breach| format!("{kind}: {breach}")).collect()
         };
         self.strategies.iter().flat_map(of).collect()
     }
 }
 
-/// What a run gathers for its report.
+/// Statistics accumulated during a run.
 #[derive(Debug, Default)]
-pub(crate) struct Gathered {
+pub(crate) struct RunStats {
     pub(crate) tally: Tally,
     pub(crate) per_wave: Vec<Counts>,
     pub(crate) misses: BTreeMap<Cause, u64>,
@@ -111,7 +117,7 @@ pub(crate) struct Gathered {
     pub(crate) planned_us: i64,
 }
 
-/// Releases proved, estimated and possible within the window.
+/// Numbers of releases that were certainly, probably and possibly on time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Grades {
     pub(crate) proved: u64,
@@ -120,7 +126,8 @@ pub(crate) struct Grades {
 }
 
 impl Grades {
-    /// Counts a release that lies between `low_us` and `high_us` and is thought to be at `estimate_us`, relative to T.
+    /// Counts one release. `low_us` and `high_us` bound its time, and `estimate_us` is the best estimate. All are
+    /// relative to the target time.
     pub(crate) fn add(&mut self, low_us: i64, estimate_us: i64, high_us: i64) {
         let window = -OMEGA_US..=OMEGA_US;
         self.proved += u64::from(window.contains(&low_us) && window.contains(&high_us));
@@ -128,18 +135,18 @@ impl Grades {
         self.possible += u64::from(low_us <= OMEGA_US && high_us >= -OMEGA_US);
     }
 
-    /// Takes over what the orchestrator's last summary of an event says.
-    pub(crate) fn add_folded(&mut self, tally: &mesh30k_core::event::Tally) {
+    /// Adds the counts from the orchestrator's final summary of an event.
+    pub(crate) fn add_folded(&mut self, tally: &mesh30k_arrival_core::event::Tally) {
         self.proved += u64::from(tally.proved);
         self.estimated += u64::from(tally.estimated);
         self.possible += u64::from(tally.possible);
     }
 }
 
-/// Examples kept of each cause.
+/// Maximum number of sample misses per cause.
 const EXAMPLES_MAX: u64 = 12;
 
-impl Gathered {
+impl RunStats {
     pub(crate) fn miss(&mut self, miss: Miss) {
         let count = self.misses.entry(miss.cause).or_default();
         *count += 1;
@@ -170,7 +177,7 @@ impl Gathered {
             steps: 0,
             mesh_s: 0,
             trace_hash: String::new(),
-            breaches: Vec::new(),
+            violations: Vec::new(),
             examples: self.examples,
         }
     }

@@ -1,28 +1,28 @@
-//! All strategies of a run, each in a mesh of its own.
+//! Runs each strategy in a separate simulated mesh.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use crate::config::{SimConfig, SimError};
 use crate::report::{SimReport, StrategyReport};
-use crate::strategies::{StrategyKind, first_draft};
-use crate::world;
+use crate::strategy::StrategyKind;
+use crate::{first_draft, world};
 
-/// Runs every strategy over the same events.
+/// Simulates every configured strategy on the same events.
 ///
 /// # Errors
-/// [`SimError`] when the configuration or the delays cannot be used.
+/// Returns [`SimError`] if the configuration or the delay data is invalid.
 pub fn run(config: &SimConfig) -> Result<SimReport, SimError> {
     run_with(config, &|_, _| {})
 }
 
-/// As [`run`]; `progress` hears how many events of a strategy are counted.
+/// Like [`run`], but calls `progress` with the number of events that a strategy has completed.
 ///
 /// # Errors
-/// As [`run`].
+/// Same as [`run`].
 pub fn run_with(config: &SimConfig, progress: &(dyn Fn(StrategyKind, u32) + Sync)) -> Result<SimReport, SimError> {
     config.check()?;
-    // The longest first, so that threads end together.
+    // Schedule the slowest strategy first, so that the threads finish at about the same time.
     let mut waiting = config.strategies.clone();
     waiting.sort_unstable();
     waiting.dedup();

@@ -1,4 +1,4 @@
-//! When the events are: an open loop, so that a slow answer never delays the next question.
+//! The event schedule. It is open-loop: a slow response never delays the next event.
 
 use std::sync::OnceLock;
 
@@ -6,13 +6,13 @@ use crate::config::{Scenario, SimConfig, SimError};
 use crate::environment::draw::{Draws, Label};
 use crate::trace::{field, rows};
 
-/// How long before its T an event is submitted.
+/// Default lead time, from an event's dispatch to its target time.
 pub(crate) const AHEAD_US: i64 = 10_000_000;
-/// Least distance of events that are watched one by one, each until nothing more comes of it.
-const ONE_BY_ONE_US: i64 = 10_000_000;
+/// Minimum interval between immediate cascades, so that each one finishes before the next starts.
+const CASCADE_GAP_US: i64 = 10_000_000;
 const ARRIVALS: (&str, &[u8]) = ("arrivals.csv.gz", include_bytes!("../data/arrivals.csv.gz"));
 
-/// One event to everybody.
+/// One scheduled event for all agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WavePlan {
     pub(crate) target_us: i64,
@@ -20,7 +20,7 @@ pub(crate) struct WavePlan {
     pub(crate) effects: bool,
 }
 
-/// All events of a run that starts at `start_us`, the earliest first.
+/// Returns the events of a run that starts at `start_us`, earliest first.
 pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, SimError> {
     let draws = Draws::new(config.seed, u64::MAX);
     let trace = if config.scenario == Scenario::Replayed { arrivals()? } else { &[] };
@@ -31,12 +31,12 @@ pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, 
         let turn = u64::from(index);
         let (share, weight_milli) = match trace.len() {
             _ if config.at_once => (1.0, 0),
-            // Poisson, and events of weight zero.
+            // Without a trace, use Poisson arrivals and weight zero.
             0 => (draws.exponential(Label::Schedule, turn, 1.0), 0),
             len => trace[(offset % len + index as usize) % len],
         };
-        // Two events never share a millisecond, for an event's name is made of its own.
-        let least_us = if config.at_once { ONE_BY_ONE_US } else { 1_000 };
+        // Keep events at least 1 ms apart, because an event id is derived from its millisecond.
+        let least_us = if config.at_once { CASCADE_GAP_US } else { 1_000 };
         target_us += least_us + (share * config.interval_us as f64) as i64;
         let effects = config.effects_every > 0 && index % config.effects_every == config.effects_every - 1;
         waves.push(WavePlan { target_us, weight_milli, effects });
@@ -44,8 +44,8 @@ pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, 
     Ok(waves)
 }
 
-/// Distances between requests of a language model's service, of their mean, and weights of the works: a thousand
-/// generated tokens are weight one.
+/// Loads the LLM request trace as `(interval, work weight)` pairs. Intervals are divided by their mean. A request that
+/// generates 1,000 tokens has a weight of one.
 fn arrivals() -> Result<&'static [(f64, u32)], SimError> {
     static TRACE: OnceLock<Vec<(f64, u32)>> = OnceLock::new();
     if let Some(trace) = TRACE.get() {
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_schedules_rise_and_keep_their_mean() {
+    fn schedules_increase_and_keep_mean_interval() {
         for scenario in [Scenario::Mixed, Scenario::Replayed] {
             let config = SimConfig { scenario, waves: 1_000, ..SimConfig::default() };
             let waves = waves(&config, 0).unwrap();

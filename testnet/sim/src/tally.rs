@@ -1,37 +1,37 @@
-//! Counts over everybody enrolled; silence is a miss.
+//! Release statistics over all enrolled agents. An agent that never releases is a miss.
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::delay::ErrorHistogram;
+use mesh30k_arrival_core::delay::ErrorHistogram;
 use mesh30k_ledger::types::AgentClass;
 use serde::{Deserialize, Serialize};
 
 use crate::truth::SlotResult;
 
-/// Windows that are counted, microseconds.
+/// Half-widths of the windows around the target time in which releases are counted, in microseconds.
 pub(crate) const WINDOWS_US: [i64; 5] = [2_000, 5_000, 10_000, 50_000, 250_000];
-/// An error that stands for silence.
+/// Sentinel error value for an agent that never released.
 const NEVER: i32 = i32::MAX;
 
-/// Slots of one class or wave.
+/// Agent counts for one class, event or run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
-    /// Everybody enrolled at dispatch.
+    /// Number of agents enrolled at dispatch.
     pub enrolled: u64,
-    /// Released within 2 ms of T by true time.
+    /// Number of agents that released within 2 ms of the target time, according to ground truth.
     pub within_2ms: u64,
     pub within_5ms: u64,
     pub within_10ms: u64,
     pub within_50ms: u64,
     pub within_250ms: u64,
-    /// Released at all.
+    /// Number of agents that released at any time.
     pub released: u64,
-    /// Primaries armed at or before the true T.
+    /// Number of primary agents (not standbys) that finished their work by the target time, according to ground truth.
     pub armed_by_t: u64,
-    /// Held slots whose agent was alive and not thought to be down, and whose lead gave its work the time in which it is done
-    /// with the wanted probability.
+    /// Number of agents with a predicted processing time (hold strategy only). Dead and suspected agents are excluded.
     pub promised: u64,
-    /// Of those, the ones whose work was done in that time, truly: what calibration is about.
+    /// Number of agents in `promised` whose work finished within the predicted time. `kept / promised` should match the
+    /// target probability.
     pub kept: u64,
 }
 
@@ -55,7 +55,7 @@ impl Counts {
         self.kept += u64::from(slot.promise_kept == Some(true));
     }
 
-    /// Adds the slots of others.
+    /// Adds the counts of `other`.
     pub fn merge(&mut self, other: &Self) {
         let fields = [
             (&mut self.enrolled, other.enrolled),
@@ -73,7 +73,7 @@ impl Counts {
     }
 }
 
-/// Everything counted of one strategy.
+/// All statistics of one strategy.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) counts: Counts,
@@ -97,12 +97,13 @@ impl Tally {
         }
     }
 
-    /// Mean time between being armed and T of those that were early.
+    /// Returns the mean time that an agent held its result before the target time. Only agents that finished early are
+    /// included.
     pub(crate) fn mean_hold_ms(&self) -> f64 {
         if self.held == 0 { 0.0 } else { self.hold_us as f64 / self.held as f64 / 1_000.0 }
     }
 
-    /// Median of |error| over everybody enrolled; none when more than half were silent.
+    /// Returns the median absolute error of all enrolled agents, or `None` if more than half never released.
     pub(crate) fn median_abs_us(&self) -> Option<i64> {
         let mut magnitudes: Vec<i32> = self.errors_us.iter().map(|e| e.saturating_abs()).collect();
         let middle = magnitudes.len().checked_sub(1)? / 2;
@@ -110,7 +111,8 @@ impl Tally {
         (*median != NEVER).then_some(i64::from(*median))
     }
 
-    /// Shortest interval that holds 95 of 100 enrolled; none when fewer released.
+    /// Returns the width of the shortest interval that contains the release times of 95 % of the enrolled agents.
+    /// Returns `None` if fewer than 95 % released.
     pub(crate) fn width95_us(&self) -> Option<i64> {
         let mut released: Vec<i32> = self.errors_us.iter().copied().filter(|e| *e != NEVER).collect();
         released.sort_unstable();
@@ -125,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_counts_as_the_worst_of_all() {
+    fn missing_release_counts_as_worst_error() {
         let mut tally = Tally::default();
         for error in 0..94 {
             tally.add(&SlotResult {

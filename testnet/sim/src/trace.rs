@@ -7,7 +7,7 @@ use flate2::read::GzDecoder;
 
 use crate::config::SimError;
 
-/// Line number (from one) and fields of every row but the heading.
+/// Returns the 1-based line number and the fields of each row after the header.
 pub(crate) fn rows((file, bytes): (&'static str, &'static [u8])) -> Result<Vec<(usize, Vec<String>)>, SimError> {
     let mut text = String::new();
     GzDecoder::new(bytes).read_to_string(&mut text).map_err(|source| SimError::Trace {

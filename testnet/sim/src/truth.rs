@@ -1,41 +1,42 @@
-//! What really happened in one event, agent by agent.
+//! Ground truth of one event, for each agent.
 
-use mesh30k_core::event::AggregatedAck;
-use mesh30k_core::hosted::HarnessRecord;
+use mesh30k_arrival_core::event::AggregatedAck;
+use mesh30k_arrival_core::hosted::HarnessRecord;
 use mesh30k_ledger::types::AgentId;
 
 use crate::layout::{class_of, position};
 use crate::schedule::WavePlan;
-use crate::strategies::StrategyKind;
+use crate::strategy::StrategyKind;
 
-/// One enrolled agent's slot.
+/// Ground truth for one slot, that is, one enrolled agent's work in one event.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Slot {
     pub(crate) enrolled: bool,
-    /// When its lead sent the prepare.
+    /// Time at which the cluster lead sent the prepare message.
     pub(crate) sent_us: Option<i64>,
-    /// What its work was given for p, unless its lead took it to be down; when it was to begin, and when the prepare was there.
+    /// The processing time that the cluster lead budgeted. `None` if it suspected that the agent was down.
     pub(crate) promised_us: Option<f64>,
     pub(crate) start_us: Option<i64>,
     pub(crate) received_us: Option<i64>,
-    /// True instant the lead aimed at, minus T: how wrong it had the agent's clock.
+    /// Error in the cluster lead's estimate of the agent's clock offset. It equals the true time of the scheduled
+    /// release minus the target time.
     pub(crate) aim_us: i64,
-    /// What the lead said that it may be wrong at most, its own clock's error included.
+    /// The cluster lead's bound on `aim_us`, including the error of its own clock.
     pub(crate) bound_us: i64,
-    /// When a standby was sent for it.
+    /// Time at which a standby was dispatched for this agent.
     pub(crate) standby_us: Option<i64>,
-    /// The same of its standby's clock.
+    /// The error bound for the standby's clock.
     pub(crate) standby_bound_us: i64,
-    /// When the work was done, and when the primary released.
+    /// Time at which the primary agent finished its work.
     pub(crate) armed_us: Option<i64>,
     pub(crate) own_release_us: Option<i64>,
-    /// When the slot was filled first, by whomever.
+    /// Time of the first release, by the primary or a standby.
     pub(crate) released_us: Option<i64>,
 }
 
 impl Slot {
-    /// Whether its work was done within what it was given for p, counted from when it was to begin or, had the prepare come
-    /// later, from then; none when nothing was promised.
+    /// Returns whether the work finished within `promised_us`, or `None` if there is no such budget. The work begins at
+    /// the scheduled start or when the prepare message arrives, whichever is later.
     fn promise_kept(&self) -> Option<bool> {
         let (start_us, promised_us) = self.start_us.zip(self.promised_us)?;
         let done = || Some((self.armed_us? - start_us.max(self.received_us?)) as f64 <= promised_us);
@@ -43,7 +44,7 @@ impl Slot {
     }
 }
 
-/// One event under way.
+/// Ground truth of an event in progress.
 #[derive(Debug)]
 pub(crate) struct WaveTruth {
     pub(crate) index: u32,
@@ -60,7 +61,7 @@ impl WaveTruth {
         self.slots.get_mut(position(agent) as usize)
     }
 
-    /// The truth of one slot, as the host of `record` reports it; `of` is whose slot it was.
+    /// Stores a host's ground-truth `record` in the slot of agent `of`.
     pub(crate) fn note(&mut self, of: AgentId, record: &HarnessRecord) {
         let Some(slot) = self.slot_mut(of) else { return };
         if record.agent == of {
@@ -74,12 +75,12 @@ impl WaveTruth {
         };
     }
 
-    /// What counts of every enrolled slot.
+    /// Returns the outcome for every enrolled agent.
     pub(crate) fn results(&self, kind: StrategyKind) -> impl Iterator<Item = (u32, SlotResult)> + '_ {
         let target_us = self.plan.target_us;
         self.slots.iter().enumerate().filter(|(_, slot)| slot.enrolled).map(move |(agent, slot)| {
             let armed_us = slot.armed_us.map(|at| at - target_us);
-            let held = kind.of_event() == mesh30k_core::event::Strategy::Hold;
+            let held = kind.of_event() == mesh30k_arrival_core::event::Strategy::Hold;
             let result = SlotResult {
                 class: class_of(agent as u32),
                 error_us: slot.released_us.map(|at| at - target_us),
@@ -92,15 +93,15 @@ impl WaveTruth {
     }
 }
 
-/// One slot's outcome.
+/// The outcome for one enrolled agent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotResult {
     pub(crate) class: mesh30k_ledger::types::AgentClass,
-    /// True release minus T; none for silence.
+    /// Actual release time minus the target time; `None` if the result was never released.
     pub(crate) error_us: Option<i64>,
     pub(crate) armed_by_target: bool,
-    /// Whether the work was done in time; none when nothing was promised.
+    /// Whether the work finished within the cluster lead's time budget; `None` if there was no budget.
     pub(crate) promise_kept: Option<bool>,
-    /// How long the result was held.
+    /// Time for which the result was held.
     pub(crate) hold_us: Option<i64>,
 }

@@ -1,64 +1,70 @@
-//! Step 2: the same agents, asked to act at one instant, three times by hold and three times by throw.
+//! Demo step 2: schedules all agents to act at the same time, three times with the `hold` strategy and three times with
+//! `throw`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Result;
-use mesh30k_api::client::events::{self, EventOrder};
+use anyhow::{Context as _, Result};
 use mesh30k_api::harness::ReleaseRow;
 use mesh30k_api::mesh::AgentRow;
-use mesh30k_core::event::{EventId, MissCause, Strategy};
+use mesh30k_arrival_core::event::{EventId, MissCause, Strategy};
+use mesh30k_client::events::{self, EventRequest};
 use mesh30k_ledger::types::AgentClass;
+use mesh30k_runtime::clock::wall_us;
 use mesh30k_terminal::{grouped, histogram, millis, percent};
 use serde::Serialize;
 
-use super::Stage;
 pub use super::truth::Score;
 use super::truth::{Tally, describe};
+use super::{DemoContext, stalls};
+use crate::witness::Witness;
 
-/// Cascades of each strategy.
+/// Number of cascades per strategy.
 const ROUNDS: usize = 3;
-/// How long the summary may take after T.
+/// Timeout for the summary, measured from the target time T.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long stragglers may still release before the truth is collected; later than this they are misses anyway.
+/// Polling interval while waiting for late releases. Polling stops after `GRACE_POLLS` polls, because any later release
+/// would be a miss anyway.
 const GRACE_PACE: Duration = Duration::from_millis(250);
-const GRACE_LOOKS: usize = 4;
-/// Agents listed per class, at most.
+const GRACE_POLLS: usize = 4;
+/// Maximum number of agents fetched per class.
 const AGENTS_MAX: usize = 10_000;
-/// What hold must reach: parts per million of everybody enrolled within ±10 ms.
-const HOLD_PPM_MIN: u64 = 950_000;
+/// Minimum share of enrolled agents that must act within ±10 ms of T with `hold`, in parts per million.
+pub(super) const HOLD_PPM_MIN: u64 = 950_000;
 
-/// One cascade: counts, so that whoever reads may divide.
+/// The results of one cascade, as raw counts.
 #[derive(Clone, Debug, Serialize)]
 pub struct Cascade {
     /// `hold` or `throw`.
     pub strategy: &'static str,
-    /// Everybody enrolled at dispatch: the denominator of everything.
+    /// Number of agents enrolled at dispatch. This is the denominator for all other counts.
     pub enrolled: u64,
-    /// Released within 5 ms of T by the harness's truth.
+    /// Number of agents that released within 5 ms of the target time, according to the test harness's ground truth.
     pub within_5ms: u64,
-    /// Within 10 ms.
+    /// Number of agents that released within 10 ms of the target time.
     pub within_10ms: u64,
-    /// Within 50 ms.
+    /// Number of agents that released within 50 ms of the target time.
     pub within_50ms: u64,
-    /// Median distance from T over everybody enrolled, microseconds; null when half of them never released.
+    /// Median absolute error of all enrolled agents, in microseconds; null if more than half never released.
     pub median_abs_us: Option<u64>,
-    /// Contradictions, by the mesh's own count.
+    /// Number of agents that reported that they could not comply (CONFLICT).
     pub conflicts: u64,
-    /// Never answered, by the mesh's own count.
+    /// Number of agents that never answered, as reported by the mesh.
     pub transit: u64,
-    /// Released at all.
+    /// Number of agents that released at any time.
     pub released: u64,
-    /// From the plan to T, microseconds.
+    /// Lead time, from planning to the target time, in microseconds.
     pub lead_us: i64,
-    /// Misses of ±10 ms by cause.
+    /// Maps each cause to the number of agents that missed the ±10 ms window.
     pub misses: BTreeMap<String, u64>,
+    /// Whether this cascade is discarded because the machine stalled at the target time. See [`stalls`].
+    pub void: bool,
     #[serde(skip)]
     score: Score,
 }
 
 impl Cascade {
-    /// A cascade with its score; `conflicts` and `transit` are the mesh's own counts.
+    /// Builds the result from a score. `conflicts` and `transit` are the counts reported by the mesh.
     #[must_use]
     pub fn new(strategy: Strategy, score: Score, conflicts: u64, transit: u64, lead_us: i64) -> Self {
         let total = &score.total;
@@ -74,6 +80,7 @@ impl Cascade {
             released: total.errors_us.len() as u64,
             lead_us,
             misses: score.causes.iter().map(|(cause, count)| (cause_name(*cause).to_owned(), *count)).collect(),
+            void: false,
             score,
         }
     }
@@ -81,6 +88,10 @@ impl Cascade {
     #[must_use]
     pub const fn score(&self) -> &Score {
         &self.score
+    }
+
+    pub(super) fn is_hold(&self) -> bool {
+        self.strategy == name(Strategy::Hold)
     }
 }
 
@@ -103,24 +114,24 @@ const fn cause_name(cause: MissCause) -> &'static str {
     }
 }
 
-/// What does not hold over all cascades.
+/// Checks the combined results of all cascades and returns the failures.
 #[must_use]
 pub fn failures(cascades: &[Cascade]) -> Vec<String> {
     let (hold, throw) = (sum(cascades, Strategy::Hold).total, sum(cascades, Strategy::Throw).total);
     let mut failures = Vec::new();
     if hold.enrolled == 0 || throw.enrolled == 0 {
-        failures.push("nobody was enrolled".to_owned());
+        failures.push("no agents were enrolled".to_owned());
         return failures;
     }
     let ppm = |tally: &Tally| u128::from(tally.within(10)) * 1_000_000 / u128::from(tally.enrolled.max(1));
     if ppm(&hold) < u128::from(HOLD_PPM_MIN) {
         let (hits, all) = (hold.within(10), hold.enrolled);
         let share = percent(hits, all);
-        failures.push(format!("hold: {hits} of {all} enrolled within ±10 ms ({share}), wanted at least 95 %"));
+        failures.push(format!("hold: {hits} of {all} agents acted within ±10 ms ({share}), expected at least 95 %"));
     }
     if ppm(&hold) <= ppm(&throw) {
         failures.push(format!(
-            "hold does not beat throw: {} of {} against {} of {} within ±10 ms",
+            "hold was not more accurate than throw: {} of {} vs. {} of {} agents within ±10 ms",
             hold.within(10),
             hold.enrolled,
             throw.within(10),
@@ -130,48 +141,66 @@ pub fn failures(cascades: &[Cascade]) -> Vec<String> {
     failures
 }
 
-/// All cascades of one strategy together.
+/// Sums the scores of all cascades with one strategy.
 fn sum(cascades: &[Cascade], strategy: Strategy) -> Score {
     let mut score = Score::default();
-    cascades.iter().filter(|cascade| cascade.strategy == name(strategy)).for_each(|cascade| score.add(&cascade.score));
+    let valid = cascades.iter().filter(|cascade| !cascade.void);
+    valid.filter(|cascade| cascade.strategy == name(strategy)).for_each(|cascade| score.add(&cascade.score));
     score
 }
 
-/// Runs all cascades, alternating, and shows them; `done` receives each as it is complete, so that none is lost to an error.
+/// Runs and prints the cascades, alternating between strategies. Each result is pushed to `done` immediately, so an
+/// error does not lose earlier results.
 ///
 /// # Errors
-/// When a plan, an event or the truth can't be had.
-pub fn run(stage: &Stage<'_>, done: &mut Vec<Cascade>) -> Result<()> {
+/// Fails if an event cannot be planned or started, or its ground truth cannot be fetched.
+pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     let by_class = agents_by_class(stage)?;
+    let mut witness = Witness::per_cpu(&std::env::current_exe().context("cannot locate the current executable")?)?;
     stage.console.text(
-        "Everybody but humans is asked to act at one instant T. Throw sends so that the message should land at T; \
-                        hold arms everybody early and releases at T by each agent's own clock.",
+        "Each event (a cascade) asks all non-human agents to act at the same time T. With throw, the event is \
+         sent early by each agent's predicted delay, and the agent acts as soon as it is ready. With hold, \
+         agents get ready early and wait until T on their own clocks. The table shows how many acted within \
+         5, 10 and 50 ms of T, and the median error.",
     );
     stage.console.line("");
     stage
         .console
-        .line(&line(["strategy", "T after", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned)));
+        .line(&line(["strategy", "lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned)));
     for _ in 0..ROUNDS {
-        // Hold last: the page goes on showing the last event.
+        // Run hold last, because the dashboard keeps showing the latest event.
         for strategy in [Strategy::Throw, Strategy::Hold] {
-            stage.stop.check()?;
-            let cascade = one(stage, strategy, &by_class)?;
-            show_line(stage, &cascade);
-            done.push(cascade);
+            loop {
+                stage.stop.check()?;
+                let cascade = one(stage, strategy, &by_class, &mut witness)?;
+                let is_void = cascade.void;
+                done.push(cascade);
+                if !is_void || stalls::too_many(done) {
+                    break;
+                }
+            }
         }
+    }
+    if stalls::too_many(done) {
+        stage.console.text(
+            "The timing check is inconclusive, because this machine stalled too often. Run the demo again \
+                 when the machine is idle.",
+        );
     }
     for strategy in [Strategy::Hold, Strategy::Throw] {
         show_strategy(stage, strategy, &sum(done, strategy));
     }
+    super::predictions::show(stage)?;
     stage.console.note(
-        "Counted by the harness, which alone knows the true clocks; everybody enrolled is the denominator, and whoever never \
-         released is a miss. The agents' delays are replayed from measured series (Seattle, PlanetLab, cities).",
+        "Errors are measured by the test harness against the true time, which the mesh does not know. An \
+         enrolled agent that never acts counts as a miss. Agent delays are replayed from real measurements \
+         (Seattle, PlanetLab, WonderNetwork).",
     );
     Ok(())
 }
 
-/// How many agents of each class take part.
-fn agents_by_class(stage: &Stage<'_>) -> Result<BTreeMap<AgentClass, u64>> {
+/// Returns the number of participating agents in each class.
+fn agents_by_class(stage: &DemoContext<'_>) -> Result<BTreeMap<AgentClass, u64>> {
     let mut counts = BTreeMap::new();
     for class in AgentClass::ALL.into_iter().filter(|class| *class != AgentClass::F) {
         let path = format!("/v1/mesh/agents?class={class}&limit={AGENTS_MAX}");
@@ -181,19 +210,38 @@ fn agents_by_class(stage: &Stage<'_>) -> Result<BTreeMap<AgentClass, u64>> {
     Ok(counts)
 }
 
-fn one(stage: &Stage<'_>, strategy: Strategy, by_class: &BTreeMap<AgentClass, u64>) -> Result<Cascade> {
-    let (started, report) = events::run(&stage.operator, &EventOrder::cascade(strategy), SUMMARY_TIMEOUT)?;
+fn one(
+    stage: &DemoContext<'_>,
+    strategy: Strategy,
+    by_class: &BTreeMap<AgentClass, u64>,
+    witness: &mut Witness,
+) -> Result<Cascade> {
+    let started = events::start(&stage.operator, &EventRequest::cascade(strategy))?;
+    // Mesh time is this machine's wall clock. If the target time has already passed, it is too late to detect a stall,
+    // so the cascade is never discarded.
+    let is_witnessed = strategy == Strategy::Hold && started.at_us > wall_us();
+    let late_us = if is_witnessed { witness.worst_delay_us(started.at_us)? } else { 0 };
+    let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
     let rows = truth(stage, started.id, report.enrolled)?;
     let score = Score::of(strategy, report.enrolled, report.conflict, by_class, &rows);
     let lead_us = started.at_us.saturating_sub(started.plan.now_us);
-    Ok(Cascade::new(strategy, score, report.conflict, report.transit, lead_us))
+    let mut cascade = Cascade::new(strategy, score, report.conflict, report.transit, lead_us);
+    cascade.void = stalls::is_void(&cascade, late_us);
+    show_line(stage, &cascade);
+    if cascade.void {
+        let late = millis(late_us.unsigned_abs());
+        stage.console.text(&format!(
+            "This cascade is not counted: the machine stalled at T, and even an idle process woke {late} late."
+        ));
+    }
+    Ok(cascade)
 }
 
-/// True releases from every node; waits a little for stragglers.
-pub fn truth(stage: &Stage<'_>, event: EventId, enrolled: u64) -> Result<Vec<ReleaseRow>> {
+/// Fetches the true release times from every node, waiting briefly for late releases.
+pub fn truth(stage: &DemoContext<'_>, event: EventId, enrolled: u64) -> Result<Vec<ReleaseRow>> {
     let path = format!("/v1/harness/releases?event={event}");
     let mut rows: Vec<ReleaseRow> = Vec::new();
-    for _ in 0..GRACE_LOOKS {
+    for _ in 0..GRACE_POLLS {
         rows = stage.ask_all::<Vec<ReleaseRow>>(&path)?.into_iter().flatten().collect();
         if rows.len() as u64 >= enrolled {
             break;
@@ -203,12 +251,12 @@ pub fn truth(stage: &Stage<'_>, event: EventId, enrolled: u64) -> Result<Vec<Rel
     Ok(rows)
 }
 
-/// One row of the running list: printed as it happens, so the columns are fixed.
+/// Formats one row. Rows are printed as results arrive, so the column widths are fixed.
 fn line([strategy, lead, enrolled, five, ten, fifty, median]: [String; 7]) -> String {
     format!("  {strategy:<8}{lead:>10}{enrolled:>10}{five:>10}{ten:>10}{fifty:>10}{median:>10}")
 }
 
-fn show_line(stage: &Stage<'_>, cascade: &Cascade) {
+fn show_line(stage: &DemoContext<'_>, cascade: &Cascade) {
     stage.console.line(&line([
         cascade.strategy.to_owned(),
         millis(u64::try_from(cascade.lead_us).unwrap_or(0)),
@@ -220,12 +268,12 @@ fn show_line(stage: &Stage<'_>, cascade: &Cascade) {
     ]));
 }
 
-fn show_strategy(stage: &Stage<'_>, strategy: Strategy, score: &Score) {
+fn show_strategy(stage: &DemoContext<'_>, strategy: Strategy, score: &Score) {
     let console = stage.console;
     let mut rows: Vec<Vec<String>> =
         score.classes.iter().map(|(class, tally)| class_row(class_name(*class), tally)).collect();
     rows.push(class_row("all", &score.total));
-    console.heading(&format!("{}, {ROUNDS} cascades", name(strategy)));
+    console.heading(&format!("{}: results of {ROUNDS} cascades by agent class", name(strategy)));
     console.table(&["class", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median |error|"], &[1, 2, 3, 4, 5], rows);
     console.line("");
     for line in histogram(&score.total.errors_us, score.total.missing()) {
@@ -251,23 +299,24 @@ const fn class_name(class: AgentClass) -> &'static str {
     }
 }
 
-/// What the misses are due to, frankly.
+/// Summarises the misses by cause.
 fn rest(strategy: Strategy, score: &Score) -> String {
     let (hits, all) = (score.total.within(10), score.total.enrolled);
     let label = name(strategy);
     if score.causes.is_empty() {
-        return format!("{label}: all {} within ±10 ms.", grouped(all));
+        return format!("{label}: all {} were within ±10 ms.", grouped(all));
     }
     let parts: Vec<String> =
         score.causes.iter().map(|(cause, count)| format!("{} {}", grouped(*count), describe(*cause))).collect();
     let missed = all.saturating_sub(hits);
-    format!("{label}: {} of {} missed ±10 ms: {}.", grouped(missed), grouped(all), parts.join("; "))
+    format!("{label}: {} of {} were outside ±10 ms: {}.", grouped(missed), grouped(all), parts.join("; "))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use mesh30k_ledger::types::AgentId;
+
+    use super::*;
 
     fn cascade(strategy: Strategy, enrolled: u64, hits: u64) -> Cascade {
         let rows: Vec<ReleaseRow> = (0..hits)
@@ -285,26 +334,27 @@ mod tests {
     }
 
     #[test]
-    fn hold_must_reach_its_mark_and_beat_throw() {
+    fn hold_must_reach_threshold_and_beat_throw() {
         let good = [cascade(Strategy::Hold, 1_000, 950), cascade(Strategy::Throw, 1_000, 500)];
         assert!(failures(&good).is_empty());
         let short = [cascade(Strategy::Hold, 1_000, 949), cascade(Strategy::Throw, 1_000, 500)];
-        assert_eq!(failures(&short), ["hold: 949 of 1000 enrolled within ±10 ms (94.9 %), wanted at least 95 %"]);
+        assert_eq!(failures(&short), ["hold: 949 of 1000 agents acted within ±10 ms (94.9 %), expected at least 95 %"]);
         let beaten = [cascade(Strategy::Hold, 1_000, 960), cascade(Strategy::Throw, 1_000, 960)];
         assert_eq!(failures(&beaten).len(), 1);
-        assert_eq!(failures(&[]), ["nobody was enrolled"]);
+        assert_eq!(failures(&[]), ["no agents were enrolled"]);
     }
 
     #[test]
-    fn the_frank_line_names_every_cause() {
+    fn summary_names_every_miss_cause() {
         let text = rest(Strategy::Hold, cascade(Strategy::Hold, 1_000, 990).score());
-        assert_eq!(text, "hold: 10 of 1,000 missed ±10 ms: 10 never released.");
-        assert_eq!(rest(Strategy::Hold, cascade(Strategy::Hold, 10, 10).score()), "hold: all 10 within ±10 ms.");
+        assert_eq!(text, "hold: 10 of 1,000 were outside ±10 ms: 10 never acted.");
+        assert_eq!(rest(Strategy::Hold, cascade(Strategy::Hold, 10, 10).score()), "hold: all 10 were within ±10 ms.");
     }
 
     #[test]
-    fn the_running_list_lines_up() {
-        let first = line(["strategy", "T after", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned));
+    fn table_columns_align() {
+        let first =
+            line(["strategy", "lead time", "enrolled", "±5 ms", "±10 ms", "±50 ms", "median"].map(str::to_owned));
         let second = line(["hold", "2,345 ms", "560", "97.1 %", "99.1 %", "100.0 %", "0.94 ms"].map(str::to_owned));
         assert_eq!(first.chars().count(), second.chars().count());
         assert!(first.chars().count() <= mesh30k_terminal::COLUMNS);

@@ -1,36 +1,36 @@
-//! Step 6: where the ledger stands and what the nodes used.
+//! Demo step 6: shows each node's ledger height and memory use.
 
 use anyhow::Result;
 use mesh30k_api::status::Status;
 use mesh30k_terminal::grouped;
 
-use super::Stage;
+use super::DemoContext;
 use crate::launcher::Fleet;
 
-/// The state at the end of the main job.
+/// The state of the network at the end of the demo.
 #[derive(Clone, Debug, Default)]
 pub struct Closing {
-    /// Last final block that any node knew.
+    /// Highest final block height reported by any node.
     pub final_height: u64,
-    /// Peak resident memory of the largest node, KiB.
+    /// Largest peak resident set size among the nodes, in KiB.
     pub peak_rss_kib_max: Option<u64>,
-    /// Why a node's chain stands still.
+    /// The name and reason for each node whose ledger has halted.
     pub halted: Vec<String>,
 }
 
 impl Closing {
-    /// What does not hold.
+    /// Returns the checks that failed.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         self.halted.clone()
     }
 }
 
-/// Asks every node once more.
+/// Fetches and prints the status of every node.
 ///
 /// # Errors
-/// When a node can't be asked.
-pub fn run(stage: &Stage<'_>, fleet: &Fleet) -> Result<Closing> {
+/// Fails if a node does not respond.
+pub fn run(stage: &DemoContext<'_>, fleet: &Fleet) -> Result<Closing> {
     let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
     let peaks = fleet.peak_rss_kib();
     let halted = statuses.iter().zip(&stage.layout.nodes);
@@ -66,12 +66,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_shown_with_one_decimal() {
+    fn formats_memory_with_one_decimal() {
         assert_eq!([mebibytes(49_152), mebibytes(17_920), mebibytes(1_023)], ["48.0 MiB", "17.5 MiB", "0.9 MiB"]);
     }
 
     #[test]
-    fn a_chain_that_stands_still_is_a_failure() {
+    fn halted_ledger_fails_step() {
         let closing = Closing { halted: vec!["node-2: divergence".into()], ..Closing::default() };
         assert_eq!(closing.failures().len(), 1);
     }

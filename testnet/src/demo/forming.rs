@@ -1,4 +1,4 @@
-//! Step 1: who was elected.
+//! Demo step 1: shows the elected leader, coordinators and cluster leads.
 
 use anyhow::Result;
 use mesh30k_api::mesh::{ClusterRow, SectorRow};
@@ -6,51 +6,51 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_terminal::grouped;
 use serde::Serialize;
 
-use super::Stage;
+use super::DemoContext;
 use crate::ready::Ready;
 
-/// Offices of the formed mesh.
+/// The elected roles of a newly started mesh.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Forming {
-    /// Leads the validators' Raft group.
+    /// The leader of the validators' Raft group.
     pub leader: Option<NodeId>,
-    /// Sectors with a coordinator.
+    /// Number of sectors that have a coordinator.
     pub coordinators: usize,
     pub sectors: usize,
-    /// Clusters with a lead.
+    /// Number of clusters that have a cluster lead.
     pub leads: usize,
     pub clusters: usize,
-    /// In words: how the delays of the agents come about.
+    /// Description of how agent delays are generated.
     pub replay: String,
 }
 
-/// Said when a node does not say it itself.
-const REPLAY: &str = "The agents' delays are replayed from measurements of the real internet (Seattle, PlanetLab, \
-                      WonderNetwork cities), on top of the real sockets between the nodes.";
+/// Default description, used if no node provides one.
+const REPLAY: &str = "Agent delays are replayed from real internet measurements (Seattle, PlanetLab, WonderNetwork) \
+     and added to the real socket delays between nodes.";
 
 impl Forming {
-    /// What does not hold.
+    /// Returns the checks that failed.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if self.leader.is_none() {
-            failures.push("no validator leads".to_owned());
+            failures.push("the validators have not elected a leader".to_owned());
         }
         if self.sectors == 0 || self.coordinators < self.sectors {
-            failures.push(format!("{} of {} sectors have a coordinator", self.coordinators, self.sectors));
+            failures.push(format!("only {} of {} sectors have a coordinator", self.coordinators, self.sectors));
         }
         if self.leads < self.clusters {
-            failures.push(format!("{} of {} clusters have a lead", self.leads, self.clusters));
+            failures.push(format!("only {} of {} clusters have a cluster lead", self.leads, self.clusters));
         }
         failures
     }
 }
 
-/// Shows the tree.
+/// Prints the sectors and their elected roles.
 ///
 /// # Errors
-/// None so far; steps share the signature.
-pub fn run(stage: &Stage<'_>, ready: &Ready) -> Result<Forming> {
+/// Never fails. It returns `Result` to match the other steps.
+pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
     let clusters = || ready.tree.sectors.iter().flat_map(|sector| &sector.clusters);
     let said = ready.statuses.iter().map(|status| status.replay.as_str()).find(|text| !text.is_empty());
     let forming = Forming {
@@ -64,7 +64,9 @@ pub fn run(stage: &Stage<'_>, ready: &Ready) -> Result<Forming> {
     let console = stage.console;
     let leader = forming.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}"));
     console.text(&format!(
-        "{} validators order and certify blocks; {leader} was elected to propose. {} clusters, each led under a lease.",
+        "{} validators order and certify the ledger's blocks; their elected leader is {leader}. Agents are \
+         grouped into {} clusters, and clusters into sectors. Each cluster has a cluster lead, and each \
+         sector has a coordinator.",
         stage.layout.size.validators,
         grouped(forming.clusters as u64)
     ));
@@ -87,7 +89,7 @@ fn row(sector: &SectorRow) -> Vec<String> {
     ]
 }
 
-/// Which nodes lead how many clusters: `nodes 1 (3), 2 (2)`.
+/// Formats the number of clusters that each node leads, for example `nodes 1 (3), 2 (2)`.
 fn led_by(clusters: &[ClusterRow]) -> String {
     let mut counts = std::collections::BTreeMap::<NodeId, usize>::new();
     for lead in clusters.iter().filter_map(|cluster| cluster.lead) {
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vacant_office_is_a_failure() {
+    fn unfilled_role_fails_step() {
         let whole = Forming {
             leader: Some(NodeId(1)),
             coordinators: 2,

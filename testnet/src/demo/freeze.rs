@@ -1,45 +1,45 @@
-//! Step 5: everything stops on the operator's word, and goes on when it is taken back.
+//! Demo step 5: the operator pauses all agents with a freeze and resumes them with a thaw.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use mesh30k_api::client::wallet::Wallet;
 use mesh30k_api::harness::PauseRow;
+use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
 use mesh30k_ledger::types::{Scope, TimeMs, TxId};
 use mesh30k_runtime::clock::{wall_ms, wall_us};
 use mesh30k_terminal::{grouped, millis};
 use serde::Serialize;
 
-use super::Stage;
+use super::DemoContext;
 
-/// How long an order may take to reach everybody, in looks.
-const LOOKS: u32 = 100;
-/// Pace of looks.
+/// Maximum number of polls while waiting for a command to reach all agents.
+const MAX_POLLS: u32 = 100;
+/// Polling interval.
 const PACE: Duration = Duration::from_millis(100);
-/// The freeze ends by itself after so long, should the thaw never come.
+/// Duration of the freeze, unless a thaw ends it earlier.
 const LASTS_MS: u64 = 600_000;
-/// How long the record of an order may take to be final.
+/// Timeout for a command's ledger transaction to become final.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What the drill measured.
+/// The results of the freeze step.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct FreezeDrill {
-    /// From the operator's signature to the last agent paused, by the harness's truth, milliseconds; null when some never
-    /// paused.
+    /// Time from signing the freeze until the last agent paused, in milliseconds. Null if any agent never paused.
     pub paused_ms: Option<u64>,
-    /// Agents paused.
+    /// Number of agents that paused.
     pub paused: u64,
-    /// From the thaw's signature until all had been seen to resume, milliseconds; null when some never did.
+    /// Time from signing the thaw until all agents were observed running, in milliseconds; null if any agent never
+    /// resumed.
     pub resumed_ms: Option<u64>,
-    /// Agents that resumed.
+    /// Number of agents that resumed.
     pub resumed: u64,
-    /// All agents.
+    /// Total number of agents.
     pub agents: u64,
 }
 
 impl FreezeDrill {
-    /// What does not hold.
+    /// Returns the checks that failed.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
@@ -53,17 +53,17 @@ impl FreezeDrill {
     }
 }
 
-/// Freezes the whole mesh, waits, thaws it.
+/// Freezes the whole mesh, waits until all agents have paused, and thaws it.
 ///
 /// # Errors
-/// When an order is refused or a host can't be asked.
-pub fn run(stage: &Stage<'_>) -> Result<FreezeDrill> {
+/// Fails if a command is rejected or a host does not respond.
+pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
     let agents = u64::from(stage.layout.size.agents);
     let mut drill = FreezeDrill { agents, ..FreezeDrill::default() };
     let until = TimeMs(wall_ms().saturating_add(LASTS_MS));
-    let freeze = Freeze { scope: Scope::Global, reason: "drill of the local testnet".into(), until };
+    let freeze = Freeze { scope: Scope::Global, reason: "local testnet demo".into(), until };
     let (signed_us, frozen) = send(&stage.operator, Operation::Freeze(freeze))?;
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_POLLS {
         let rows = pauses(stage, frozen)?;
         drill.paused = rows.iter().map(|row| row.paused).sum();
         if drill.paused == agents {
@@ -74,9 +74,9 @@ pub fn run(stage: &Stage<'_>) -> Result<FreezeDrill> {
         stage.stop.pause(PACE)?;
     }
     stage.operator.wait_final(frozen, FINAL_TIMEOUT)?;
-    let thaw = Thaw { scope: Scope::Global, reason: "drill over".into() };
+    let thaw = Thaw { scope: Scope::Global, reason: "demo freeze finished".into() };
     let (signed_us, thawed) = send(&stage.operator, Operation::Thaw(thaw))?;
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_POLLS {
         let rows = pauses(stage, thawed)?;
         drill.resumed = rows.iter().map(|row| row.in_scope.saturating_sub(row.paused)).sum();
         if drill.resumed == agents {
@@ -90,7 +90,7 @@ pub fn run(stage: &Stage<'_>) -> Result<FreezeDrill> {
     Ok(drill)
 }
 
-/// Signs an order and sends it: when it was signed, and its id.
+/// Signs and submits a command. Returns the signing time and the transaction id.
 fn send(operator: &Wallet, order: Operation) -> Result<(i64, TxId)> {
     let nonce = operator.row()?.next_nonce;
     let signed_us = wall_us();
@@ -99,28 +99,29 @@ fn send(operator: &Wallet, order: Operation) -> Result<(i64, TxId)> {
     Ok((signed_us, signed.id()))
 }
 
-/// What each host that has obeyed the order noted of it.
-fn pauses(stage: &Stage<'_>, order: TxId) -> Result<Vec<PauseRow>> {
-    let answers: Vec<Vec<PauseRow>> = stage.ask_all(&format!("/v1/harness/pauses?order={order}"))?;
+/// Fetches the pause records for a freeze or thaw. Only hosts that have applied the command have a record.
+fn pauses(stage: &DemoContext<'_>, order: TxId) -> Result<Vec<PauseRow>> {
+    let answers: Vec<Vec<PauseRow>> = stage.ask_all(&format!("/v1/harness/pauses?freeze={order}"))?;
     Ok(answers.into_iter().flatten().collect())
 }
 
-/// Milliseconds between two instants, rounded up.
+/// Returns the time between two timestamps in milliseconds, rounded up.
 fn elapsed_ms(from_us: i64, to_us: i64) -> u64 {
     u64::try_from(to_us.saturating_sub(from_us)).unwrap_or(0).div_ceil(1_000)
 }
 
-fn show(stage: &Stage<'_>, drill: &FreezeDrill) {
-    let time =
-        |ms: Option<u64>| ms.map_or_else(|| "too long to wait for".to_owned(), |ms| millis(ms.saturating_mul(1_000)));
+fn show(stage: &DemoContext<'_>, drill: &FreezeDrill) {
+    let time = |ms: Option<u64>| ms.map_or_else(|| "timed out".to_owned(), |ms| millis(ms.saturating_mul(1_000)));
     stage.console.text(&format!(
-        "The operator froze the whole mesh: {} of {} agents paused, the last {} after the signature.",
+        "The operator sent a freeze (emergency stop) to the whole mesh: {} of {} agents paused. Time from \
+         signing to the last pause: {}.",
         grouped(drill.paused),
         grouped(drill.agents),
         time(drill.paused_ms)
     ));
     stage.console.text(&format!(
-        "Thawed: {} resumed, all seen within {}. Both orders are recorded on the ledger.",
+        "The operator then sent a thaw: {} agents resumed. Time until all were seen running: {}. Both \
+         commands are recorded on the ledger.",
         grouped(drill.resumed),
         time(drill.resumed_ms)
     ));
@@ -131,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_agent_that_goes_on_is_a_failure() {
+    fn single_unpaused_agent_fails_step() {
         let good = FreezeDrill { paused_ms: Some(80), paused: 600, resumed_ms: Some(90), resumed: 600, agents: 600 };
         assert!(good.failures().is_empty());
         let leaky = FreezeDrill { paused: 599, paused_ms: None, ..good };
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_rounded_up_and_never_negative() {
+    fn elapsed_time_rounds_up_and_saturates() {
         assert_eq!([elapsed_ms(0, 1), elapsed_ms(0, 1_000), elapsed_ms(5, 0)], [1, 1, 0]);
     }
 }

@@ -1,9 +1,23 @@
-//! The main job, one step a file. A step returns what it measured; the same value is printed and reported.
+//! The demo that `mesh30k testnet up` runs on a new network.
+//!
+//! Each step has its own module:
+//!
+//! 1. [`forming`] shows the elected leader, coordinators and cluster leads.
+//! 2. [`cascades`] makes all agents act at the same time; [`truth`] scores the result.
+//! 3. [`task`] runs and pays for a distributed task.
+//! 4. [`vote`] changes a network parameter by a governance vote.
+//! 5. [`freeze`] pauses and resumes all agents.
+//! 6. [`closing`] shows each node's ledger height and memory use.
+//!
+//! Steps share a [`DemoContext`], which holds the API clients and wallets. Each step prints its measurements and
+//! returns the same values, so the JSON report always matches the printed output.
 
 pub mod cascades;
 pub mod closing;
 pub mod forming;
 pub mod freeze;
+mod predictions;
+pub mod stalls;
 pub mod task;
 pub mod truth;
 pub mod vote;
@@ -11,59 +25,59 @@ pub mod vote;
 use std::thread;
 
 use anyhow::Result;
-use mesh30k_api::client::wallet::Wallet;
-use mesh30k_api::client::{ApiClient, ClientError};
+use mesh30k_client::wallet::Wallet;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_terminal::Console;
 use serde::de::DeserializeOwned;
 
 use crate::layout::{Layout, OPERATOR};
 use crate::stop::StopFlag;
 
-/// What every step works with.
-pub struct Stage<'a> {
-    /// The network.
+/// The context shared by all demo steps.
+pub struct DemoContext<'a> {
+    /// The network's files and addresses.
     pub layout: &'a Layout,
-    /// Where it prints.
+    /// Destination for output.
     pub console: &'a Console,
-    /// Whether it shall end.
+    /// Set when the user interrupts the demo.
     pub stop: &'a StopFlag,
-    /// A client of each node, the first node's first.
+    /// An API client for each node, in node order.
     pub clients: Vec<ApiClient>,
-    /// Freezes, thaws, starts events.
+    /// The operator's wallet, which signs freezes, thaws and events.
     pub operator: Wallet,
-    /// Proposes.
+    /// The wallet that submits the proposal.
     pub alice: Wallet,
-    /// Pays for the task.
+    /// The wallet that pays for the task.
     pub bob: Wallet,
 }
 
-impl<'a> Stage<'a> {
-    /// Unlocks the keys and finds the chain; the nodes must be up.
+impl<'a> DemoContext<'a> {
+    /// Unlocks the keys and opens the wallets. The nodes must be running.
     ///
     /// # Errors
-    /// When a key can't be unlocked or the first node can't be asked.
+    /// Fails if a key cannot be unlocked or a node does not respond.
     pub fn open(layout: &'a Layout, console: &'a Console, stop: &'a StopFlag) -> Result<Self> {
         let clients: Vec<ApiClient> = layout.nodes.iter().map(|node| ApiClient::new(&node.api_url())).collect();
         let wallet = |name: &str, number: usize| -> Result<Wallet> {
             let node = layout.nodes.get(number % layout.nodes.len().max(1)).map(crate::layout::NodeLayout::api_url);
             Ok(Wallet::open(ApiClient::new(&node.unwrap_or_default()), layout.unlock(name)?)?)
         };
-        // People ask different nodes, as people do.
+        // Connect each wallet to a different node, as real users would.
         let (operator, alice, bob) = (wallet(OPERATOR, 0)?, wallet("alice", 1)?, wallet("bob", 2)?);
         Ok(Self { layout, console, stop, clients, operator, alice, bob })
     }
 
-    /// Asks every node at once; answers in order of the nodes.
+    /// Sends a GET request to all nodes in parallel and returns the responses in node order.
     ///
     /// # Errors
-    /// The first node's that could not answer.
+    /// Returns the error of the first node that failed.
     pub fn ask_all<T: DeserializeOwned + Send>(&self, path: &str) -> Result<Vec<T>, ClientError> {
         thread::scope(|scope| {
             let asked: Vec<_> =
                 self.clients.iter().map(|client| (client, scope.spawn(move || client.get::<T>(path)))).collect();
             let joined = asked.into_iter().map(|(client, thread)| {
                 thread.join().unwrap_or_else(|_| {
-                    let reason = "the asking thread ended early".to_owned();
+                    let reason = "the request thread panicked".to_owned();
                     Err(ClientError::Unreachable { url: client.base().to_owned(), reason })
                 })
             });

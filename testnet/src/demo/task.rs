@@ -1,82 +1,82 @@
-//! Step 3: a real task, paid: hourly grid carbon, aggregated by twenty agents.
+//! Demo step 3: runs and pays for a task that aggregates hourly grid carbon intensity in 20 parts.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use anyhow::{Context as _, Result, anyhow};
 use flate2::read::GzDecoder;
-use mesh30k_api::client::tasks::{self, Module, Progress, TaskOrder};
-use mesh30k_execution::{Authority, CarbonAggregate};
+use mesh30k_client::tasks::{self, Module, Progress, TaskOrder};
 use mesh30k_ledger::types::{CarbonMass, Uftns};
+use mesh30k_sandbox::{Authority, CarbonAggregate};
 use mesh30k_terminal::{grouped, millis, percent};
 use serde::Serialize;
 
-use super::Stage;
+use super::DemoContext;
 
-/// Six grids of the United States, hour by hour; source and licence stand beside the file.
+/// Hourly data for six US power grids. The README next to the file gives its source and licence.
 const SERIES: &[u8] = include_bytes!("../../data/carbon_hourly_us.csv.gz");
-/// Bytes of it unpacked, at most.
+/// Maximum uncompressed size of the data, in bytes.
 const SERIES_BYTES_MAX: u64 = 16 * 1_024 * 1_024;
-/// Into how many parts the task is cut.
+/// Number of parts that the task is split into.
 pub const PARTS: usize = 20;
 const MODULE: &str = "carbon_aggregate";
 
-/// What the task cost and whether it was done rightly.
+/// The cost and correctness of the task.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct TaskRun {
-    /// Paid in all, uFTNS.
+    /// Total price, in uFTNS.
     pub price_uftns: u64,
-    /// Caused in all, micrograms of CO2e.
+    /// Total emissions, in micrograms of CO2e.
     pub carbon_ug: u64,
-    /// Ledger receipts checked offline against the genesis.
+    /// Number of ledger receipts verified offline against the genesis.
     pub receipts_verified: u64,
     pub parts: u64,
-    /// Energy in all, millijoules.
+    /// Total energy, in millijoules.
     pub energy_mj: u64,
-    /// How many parts' energy was measured in which way.
+    /// Maps each energy measurement method to the number of parts that used it.
     pub energy_methods: BTreeMap<String, u64>,
-    /// Hours read by the agents.
+    /// Number of hourly values that the agents read.
     pub hours: u64,
-    /// Hours that the grids did not report.
+    /// Number of hourly values that are missing from the input data.
     pub missing_hours: u64,
-    /// True when the merged result is what a plain computation here gives.
+    /// True if the merged result matches a local reference computation.
     pub is_correct: bool,
 }
 
 impl TaskRun {
-    /// What does not hold.
+    /// Returns the checks that failed.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if self.parts == 0 || self.receipts_verified < self.parts {
-            failures.push(format!("{} of {} receipts verified", self.receipts_verified, self.parts));
+            failures.push(format!("only {} of {} receipts were verified", self.receipts_verified, self.parts));
         }
         if !self.is_correct {
-            failures.push("the merged result differs from a plain computation".to_owned());
+            failures.push("the merged result differs from the local reference computation".to_owned());
         }
         failures
     }
 }
 
-/// Runs the task as bob and shows what came of it.
+/// Runs the task from bob's account and prints the result.
 ///
 /// # Errors
-/// When a part can't be placed, run, paid or proven.
-pub fn run(stage: &Stage<'_>) -> Result<TaskRun> {
+/// Fails if a part cannot be placed, executed, paid for or verified.
+pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
     let csv = series()?;
     let order = TaskOrder::new(Module::Named(MODULE.to_owned()), tasks::split_csv(&csv, PARTS)?);
     let bar = stage.console.progress(2 * PARTS as u64);
     let result = tasks::run(&stage.bob, &order, &|progress| match progress {
-        Progress::Opened { .. } => bar.set_message("escrow open"),
+        Progress::Opened { .. } => bar.set_message("escrow funded"),
         Progress::Done { .. } => {
-            bar.set_message("agents at work");
+            bar.set_message("running parts");
             bar.inc(1);
         }
         Progress::Released { .. } => {
-            bar.set_message("parts being paid");
+            bar.set_message("paying for parts");
             bar.inc(1);
         }
-        // The error says why.
+        // The returned error gives the reason.
         Progress::Cancelled { .. } | Progress::Kept { .. } => {}
     });
     bar.finish_and_clear();
@@ -85,7 +85,7 @@ pub fn run(stage: &Stage<'_>) -> Result<TaskRun> {
     let mut energy_methods = BTreeMap::new();
     for part in &result.parts {
         let output = CarbonAggregate::decode(&part.output);
-        merged.merge(&output.with_context(|| format!("reading the output of part {}", part.part))?)?;
+        merged.merge(&output.with_context(|| format!("cannot decode the output of part {}", part.part))?)?;
         *energy_methods.entry(part.energy_method.clone()).or_default() += 1;
     }
     let run = TaskRun {
@@ -106,15 +106,16 @@ pub fn run(stage: &Stage<'_>) -> Result<TaskRun> {
         stage,
         &run,
         &merged,
-        &format!("{} agents on {} nodes, {} of work", agents.len(), hosts.len(), millis(wall_us)),
+        &format!("{} agents on {} nodes ({} total run time)", agents.len(), hosts.len(), millis(wall_us)),
     );
     Ok(run)
 }
 
-fn show(stage: &Stage<'_>, run: &TaskRun, merged: &CarbonAggregate, who: &str) {
+fn show(stage: &DemoContext<'_>, run: &TaskRun, merged: &CarbonAggregate, who: &str) {
     let console = stage.console;
     console.text(&format!(
-        "Hourly carbon intensity of six grids, {} hours ({} not reported), cut into {PARTS} parts and run in the sandbox by {who}.",
+        "Bob's task summarises the hourly carbon intensity of six US power grids: {} hourly values, {} of \
+         them missing. It was split into {PARTS} parts and ran in the sandbox of {who}.",
         grouped(run.hours + run.missing_hours),
         grouped(run.missing_hours)
     ));
@@ -131,35 +132,35 @@ fn show(stage: &Stage<'_>, run: &TaskRun, merged: &CarbonAggregate, who: &str) {
             grams(grid.max_mg_per_kwh),
         ]
     });
-    console.table(&["grid", "hours", "reported", "least g/kWh", "mean", "most"], &[1, 2, 3, 4, 5], rows.collect());
+    console.table(&["grid", "hours", "reported", "min g/kWh", "mean", "max"], &[1, 2, 3, 4, 5], rows.collect());
     let methods: Vec<String> = run.energy_methods.iter().map(|(method, count)| format!("{method} {count}x")).collect();
     console.text(&format!(
-        "One escrow, {PARTS} releases, {} of {PARTS} receipts verified offline. Price {}, energy {} mJ ({}), carbon {} CO2e. \
-         The merged result {} a plain computation.",
+        "Bob paid for {PARTS} parts from one escrow; {} of {PARTS} receipts were verified offline. Price {}, \
+         energy {} mJ ({}), emissions {} CO2e. The merged result {} a local reference computation.",
         run.receipts_verified,
         Uftns(run.price_uftns),
         grouped(run.energy_mj),
         methods.join(", "),
         CarbonMass(run.carbon_ug),
-        if run.is_correct { "equals" } else { "DIFFERS from" }
+        if run.is_correct { "matches" } else { "DIFFERS from" }
     ));
 }
 
-/// The series, unpacked.
+/// Decompresses the input data.
 fn series() -> Result<Vec<u8>> {
     let mut csv = Vec::new();
-    GzDecoder::new(SERIES).take(SERIES_BYTES_MAX).read_to_end(&mut csv).context("unpacking the carbon series")?;
+    GzDecoder::new(SERIES).take(SERIES_BYTES_MAX).read_to_end(&mut csv).context("cannot decompress the carbon data")?;
     Ok(csv)
 }
 
-/// The same figures computed here, by other means than the module: the oracle.
+/// Computes the reference result locally, independently of the task's module.
 fn plain(csv: &[u8]) -> Result<BTreeMap<String, Authority>> {
     let empty =
         Authority { hours: 0, missing_hours: 0, sum_mg_per_kwh: 0, min_mg_per_kwh: u64::MAX, max_mg_per_kwh: 0 };
     let mut reader = csv::Reader::from_reader(csv);
     let headers = reader.headers()?.clone();
     let column = |name: &str| {
-        headers.iter().position(|header| header == name).ok_or_else(|| anyhow!("the series has no column {name}"))
+        headers.iter().position(|header| header == name).ok_or_else(|| anyhow!("the carbon data has no column {name}"))
     };
     let (grid, intensity) = (column("ba")?, column("ci_g_per_kwh")?);
     let mut grids: BTreeMap<String, Authority> = BTreeMap::new();
@@ -171,7 +172,7 @@ fn plain(csv: &[u8]) -> Result<BTreeMap<String, Authority>> {
             entry.missing_hours += 1;
             continue;
         }
-        let grams: f64 = text.parse().with_context(|| format!("`{text}` is no carbon intensity"))?;
+        let grams: f64 = text.parse().with_context(|| format!("invalid carbon intensity `{text}`"))?;
         let mg = (grams * 1_000.0).round() as u64;
         entry.hours += 1;
         entry.sum_mg_per_kwh += mg;
@@ -186,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_series_is_the_one_described() {
+    fn embedded_data_matches_readme() {
         let grids = plain(&series().unwrap()).unwrap();
         assert_eq!(grids.len(), 6);
         let (hours, missing) =
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn twenty_parts_hold_every_line_once() {
+    fn split_keeps_every_row_once() {
         let csv = series().unwrap();
         let parts = tasks::split_csv(&csv, PARTS).unwrap();
         let rows = |part: &[u8]| part.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).count() - 1;
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unpaid_part_or_a_wrong_sum_is_a_failure() {
+    fn missing_receipt_or_wrong_result_fails_step() {
         let good = TaskRun { receipts_verified: 20, parts: 20, is_correct: true, ..TaskRun::default() };
         assert!(good.failures().is_empty());
         let bad = TaskRun { receipts_verified: 19, is_correct: false, ..good };

@@ -1,38 +1,40 @@
-//! Scoring one cascade by the harness's truth. Pure: rows in, counts out. Silence is a miss, never an absence.
+//! Scores a cascade against the test harness's ground truth, without any I/O. An agent that never releases counts as a
+//! miss.
 
 use std::collections::BTreeMap;
 
 use mesh30k_api::harness::ReleaseRow;
-use mesh30k_core::event::{MissCause, Strategy, miss_cause};
+use mesh30k_arrival_core::event::{MissCause, Strategy, miss_cause};
 use mesh30k_ledger::types::{AgentClass, AgentId};
 
-/// The window that decides between hit and miss, microseconds.
+/// Largest distance from the target time that still counts as on time, in microseconds.
 pub const WINDOW_US: i64 = 10_000;
 
-/// Releases of a group of agents, with everybody enrolled as the denominator.
+/// Release errors of a group of agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Everybody enrolled.
+    /// Number of enrolled agents. This is the denominator for all rates.
     pub enrolled: u64,
-    /// True release minus T of those that released, microseconds.
+    /// Release errors (actual release time minus target time), in microseconds. There is one entry per agent that
+    /// released.
     pub errors_us: Vec<i64>,
 }
 
 impl Tally {
-    /// How many released within so many milliseconds of T.
+    /// Returns the number of agents that released within `ms` milliseconds of T.
     #[must_use]
     pub fn within(&self, ms: u64) -> u64 {
         self.errors_us.iter().filter(|error| error.unsigned_abs() <= ms.saturating_mul(1_000)).count() as u64
     }
 
-    /// How many never released.
+    /// Returns the number of agents that never released.
     #[must_use]
     pub fn missing(&self) -> u64 {
         self.enrolled.saturating_sub(self.errors_us.len() as u64)
     }
 
-    /// The median of |error| over everybody enrolled, who never released counting as infinitely far; none when that is the
-    /// median.
+    /// Returns the median absolute error of all enrolled agents. A missing release counts as infinite; if the median is
+    /// infinite, returns `None`.
     #[must_use]
     pub fn median_abs_us(&self) -> Option<u64> {
         let mut sorted: Vec<u64> = self.errors_us.iter().map(|error| error.unsigned_abs()).collect();
@@ -41,25 +43,25 @@ impl Tally {
         sorted.get(usize::try_from(middle).ok()?).copied()
     }
 
-    /// Adds another group's.
+    /// Adds the agents of another group.
     pub fn add(&mut self, other: &Self) {
         self.enrolled += other.enrolled;
         self.errors_us.extend(&other.errors_us);
     }
 }
 
-/// One or several cascades by the truth.
+/// The ground-truth score of one or more cascades.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Score {
-    /// Everybody.
+    /// All agents together.
     pub total: Tally,
     pub classes: BTreeMap<AgentClass, Tally>,
-    /// Misses of the ±10 ms window by cause.
+    /// Maps each cause to the number of agents that missed the ±10 ms window.
     pub causes: BTreeMap<MissCause, u64>,
 }
 
 impl Score {
-    /// Scores a cascade. `enrolled` and `conflicts` are the mesh's own counts, `by_class` the registry's.
+    /// Scores a cascade. `enrolled` and `conflicts` come from the mesh's summary, and `by_class` from the registry.
     #[must_use]
     pub fn of(
         strategy: Strategy,
@@ -68,7 +70,7 @@ impl Score {
         by_class: &BTreeMap<AgentClass, u64>,
         rows: &[ReleaseRow],
     ) -> Self {
-        // A slot that its agent and its standby both released counts once, by the first.
+        // If both an agent and its standby released the same work, count only the earlier release.
         let mut first: BTreeMap<AgentId, &ReleaseRow> = BTreeMap::new();
         for row in rows {
             let known = first.entry(row.agent).or_insert(row);
@@ -98,7 +100,7 @@ impl Score {
         score
     }
 
-    /// Adds another cascade's.
+    /// Adds the score of another cascade.
     pub fn add(&mut self, other: &Self) {
         self.total.add(&other.total);
         for (class, tally) in &other.classes {
@@ -110,16 +112,16 @@ impl Score {
     }
 }
 
-/// A cause in words.
+/// Describes a miss cause. The text completes a sentence that starts with a number of agents.
 #[must_use]
 pub const fn describe(cause: MissCause) -> &'static str {
     match cause {
-        MissCause::LeadTooShort => "armed after T, the lead was too short for their delay",
-        MissCause::ClockError => "held to T by a clock the lead had estimated wrongly (mostly asymmetric paths)",
-        MissCause::WokenLate => "held to the right instant, but their host was woken late",
-        MissCause::DelaySpread => "thrown and not held: the delay was not its median",
-        MissCause::Conflict => "in conflict",
-        MissCause::Silent => "never released",
+        MissCause::LeadTooShort => "were not ready by T (lead time too short for their delay)",
+        MissCause::ClockError => "had an inaccurate clock estimate (usually an asymmetric network path)",
+        MissCause::WokenLate => "had the right target time, but their host's timer fired late",
+        MissCause::DelaySpread => "had a delay that differed from the predicted median",
+        MissCause::Conflict => "reported a conflict",
+        MissCause::Silent => "never acted",
     }
 }
 
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_as_a_miss_and_pushes_the_median() {
+    fn missing_release_is_miss_and_raises_median() {
         let by_class = BTreeMap::from([(AgentClass::A, 3), (AgentClass::D, 2)]);
         let rows = [
             row(1, AgentClass::A, -4_000, -900_000),
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn hits_and_causes_add_up_to_everybody() {
+    fn hits_and_misses_sum_to_enrolled() {
         let rows: Vec<ReleaseRow> =
             (0..500).map(|agent| row(agent, AgentClass::B, agent as i64 * 50 - 9_000, -1)).collect();
         for strategy in [Strategy::Hold, Strategy::Throw] {
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_released_twice_is_counted_once_by_the_first() {
+    fn duplicate_release_counts_earliest_only() {
         let rows = [
             row(1, AgentClass::A, 30_000, -1),
             row(1, AgentClass::A, 100, -1),
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_majority_has_no_median() {
+    fn median_is_none_if_most_never_release() {
         let tally = Tally { enrolled: 10, errors_us: vec![0; 4] };
         assert_eq!(tally.median_abs_us(), None);
         assert_eq!(Tally::default().median_abs_us(), None);

@@ -1,150 +1,137 @@
-//! Step 4: a vote that passes and changes how the mesh behaves.
+//! Demo step 4: passes a governance proposal and checks that it changes the mesh's behaviour.
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use mesh30k_api::client::events::{self, EventOrder};
+use anyhow::{Context as _, Result};
 use mesh30k_api::proposals::ProposalRow;
-use mesh30k_core::event::Strategy;
+use mesh30k_api::reserve::ReserveAnswer;
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::types::ProposalId;
+use mesh30k_ledger::types::{Hash, ProposalId, Uftns};
 use mesh30k_terminal::percent;
 use serde::Serialize;
 
-use super::Stage;
+use super::DemoContext;
 
-/// What the vote adds to the hold, ms: little, for it stays with every event that the user tries afterwards.
-const MARGIN_MS: u64 = 200;
-/// How much of it must show in the lead time of a plan.
-const SHOWN_MS: i64 = 100;
-/// Plans are for the quicker agents: their lead time hardly moves while the tails of slow links are still being learned.
-const QUICKER_PPM: u32 = 500_000;
-/// How long a proposal or vote may take to be final.
+/// Example task price. The demo compares the premium on this price before and after the vote.
+const QUOTED_PRICE: Uftns = Uftns(1_000_000);
+/// Timeout for a proposal or vote to become final.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long voting and timelock may take, in looks.
-const EXECUTED_LOOKS: u32 = 150;
-/// How long the changed parameter may take to show in plans, in looks.
-const SHOWN_LOOKS: u32 = 50;
-/// Pace of looks.
+/// Maximum number of polls while waiting for the voting period and timelock.
+const EXECUTED_POLLS: u32 = 150;
+/// Polling interval.
 const PACE: Duration = Duration::from_millis(200);
-/// Plans asked for one figure; their median is taken.
-const PLANS: usize = 5;
 
-/// An open vote.
+/// A proposal whose voting period is still open.
 #[derive(Clone, Debug)]
 pub struct OpenVote {
     proposal: ProposalId,
-    from_ms: u64,
-    to_ms: u64,
-    lead_before_us: i64,
+    from_ppm: u64,
+    to_ppm: u64,
+    premium_before: Uftns,
 }
 
-/// What came of it.
+/// The results of the vote step.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct VoteRun {
-    /// Passed and in force.
+    /// True if the proposal passed and took effect.
     pub executed: bool,
     pub proposal: u64,
-    /// Its last status.
+    /// The proposal's last observed status.
     pub status: String,
-    /// Voting power for it, uFTNS.
+    /// Voting power in favour, in uFTNS.
     pub yes_uftns: u64,
-    /// All voting power, uFTNS.
+    /// Total voting power, in uFTNS.
     pub total_uftns: u64,
-    /// Lead time of a hold before, microseconds.
-    pub lead_before_us: i64,
-    pub lead_after_us: i64,
-    /// True when plans show the change.
+    /// Premium quoted for a task of 1 FTNS before the vote, in uFTNS.
+    pub premium_before_uftns: u64,
+    /// The same quote after the vote.
+    pub premium_after_uftns: u64,
+    /// True if the quoted premium is lower after the vote.
     pub behaviour_changed: bool,
 }
 
 impl VoteRun {
-    /// What does not hold.
+    /// Returns the checks that failed.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = Vec::new();
         if !self.executed {
-            failures.push(format!("proposal {} is {}, not Executed", self.proposal, self.status));
+            failures.push(format!("proposal {} has status {}, expected Executed", self.proposal, self.status));
         } else if !self.behaviour_changed {
-            let (before, after) = (self.lead_before_us / 1_000, self.lead_after_us / 1_000);
-            failures.push(format!("the lead time of a plan did not grow: {before} ms before, {after} ms after"));
+            let (before, after) = (self.premium_before_uftns, self.premium_after_uftns);
+            failures.push(format!("the quoted premium did not fall: {before} uFTNS before, {after} uFTNS after"));
         }
         failures
     }
 }
 
-/// Alice proposes; alice, bob and the operator vote yes. Returns while the vote is open.
+/// Submits Alice's proposal and yes votes from Alice, Bob and the operator. Returns while voting is still open.
 ///
 /// # Errors
-/// When the proposal or a vote is refused or not final in time.
-pub fn open(stage: &Stage<'_>) -> Result<OpenVote> {
+/// Fails if the proposal or a vote is rejected or is not final before the timeout.
+pub fn open(stage: &DemoContext<'_>) -> Result<OpenVote> {
     let parameters = stage.alice.client().parameters()?;
-    let parameter = Parameter::HoldMarginMs;
-    let from_ms = parameters.iter().find(|row| row.name == parameter.name()).map_or(0, |row| row.value);
-    let to_ms = from_ms + MARGIN_MS;
-    let lead_before_us = lead_us(stage)?;
-    let kind = ProposalKind::Parameter(vec![ParameterChange { parameter, value: to_ms }]);
-    let title = format!("hold agents {MARGIN_MS} ms longer");
+    // The change stays in effect after the demo, so use a parameter that cannot slow down or break the testnet.
+    let parameter = Parameter::PremiumPpm;
+    let from_ppm = parameters.iter().find(|row| row.name == parameter.name()).map_or(0, |row| row.value);
+    let to_ppm = from_ppm / 2;
+    let premium_before = premium(stage)?;
+    let kind = ProposalKind::Parameter(vec![ParameterChange { parameter, value: to_ppm }]);
+    let title = "halve the premium on task prices".to_owned();
     let row = stage.alice.execute(Operation::Propose(Propose { title, kind }), FINAL_TIMEOUT)?;
     let created = row.created.first().and_then(|text| text.parse().ok());
-    let created = created.with_context(|| format!("{} names no proposal it made: {:?}", row.id, row.created))?;
+    let created =
+        created.with_context(|| format!("transaction {} did not return a proposal id: {:?}", row.id, row.created))?;
     let proposal = ProposalId(created);
     for voter in [&stage.alice, &stage.bob, &stage.operator] {
         stage.stop.check()?;
         voter.execute(Operation::Vote(Vote { proposal, choice: Choice::Yes }), FINAL_TIMEOUT)?;
     }
-    Ok(OpenVote { proposal, from_ms, to_ms, lead_before_us })
+    Ok(OpenVote { proposal, from_ppm, to_ppm, premium_before })
 }
 
-/// Waits until the vote is executed and shows what it changed.
+/// Waits until the proposal is executed and prints its effect.
 ///
 /// # Errors
-/// When the proposal can't be read or somebody asks to stop.
-pub fn close(stage: &Stage<'_>, vote: &OpenVote) -> Result<VoteRun> {
+/// Fails if the proposal cannot be fetched or the user interrupts the demo.
+pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
     let row = executed(stage, vote.proposal)?;
-    let mut run = VoteRun {
+    let premium_after = premium(stage)?;
+    let run = VoteRun {
         executed: row.status == "Executed",
         proposal: row.proposal,
         yes_uftns: row.yes,
         total_uftns: row.total,
-        lead_before_us: vote.lead_before_us,
-        lead_after_us: vote.lead_before_us,
+        premium_before_uftns: vote.premium_before.0,
+        premium_after_uftns: premium_after.0,
         status: row.status,
-        behaviour_changed: false,
+        behaviour_changed: premium_after < vote.premium_before,
     };
-    for _ in 0..if run.executed { SHOWN_LOOKS } else { 0 } {
-        run.lead_after_us = lead_us(stage)?;
-        run.behaviour_changed = run.lead_after_us - run.lead_before_us >= SHOWN_MS * 1_000;
-        if run.behaviour_changed {
-            break;
-        }
-        stage.stop.pause(PACE)?;
-    }
     let console = stage.console;
     console.text(&format!(
-        "Alice proposed {} {} -> {}; alice, bob and the operator voted while the task ran.",
-        Parameter::HoldMarginMs.name(),
-        vote.from_ms,
-        vote.to_ms
+        "Alice proposed changing {} from {} to {}, which halves the premium (a surcharge on task prices). \
+         Alice, Bob and the operator voted while the task ran.",
+        Parameter::PremiumPpm.name(),
+        vote.from_ppm,
+        vote.to_ppm
     ));
     console.text(&format!(
-        "Proposal {}: {} with {} of all voting power for it. Lead time of the quicker agents: {} ms before, {} ms after.",
+        "Proposal {}: {}, with {} of the voting power in favour. Premium on a task of {QUOTED_PRICE}: {} before, {premium_after} after.",
         run.proposal,
         run.status,
         percent(run.yes_uftns, run.total_uftns),
-        run.lead_before_us / 1_000,
-        run.lead_after_us / 1_000
+        vote.premium_before
     ));
     Ok(run)
 }
 
-/// The proposal once nothing more will happen to it, or after the last look.
-fn executed(stage: &Stage<'_>, proposal: ProposalId) -> Result<ProposalRow> {
+/// Polls until the proposal has a terminal status, up to the poll limit. Returns its latest state.
+fn executed(stage: &DemoContext<'_>, proposal: ProposalId) -> Result<ProposalRow> {
     let path = format!("/v1/proposals/{proposal}");
     let mut row: ProposalRow = stage.alice.client().get(&path)?;
-    for _ in 0..EXECUTED_LOOKS {
+    for _ in 0..EXECUTED_POLLS {
         if !matches!(row.status.as_str(), "Active" | "Succeeded" | "Queued") {
             break;
         }
@@ -154,17 +141,12 @@ fn executed(stage: &Stage<'_>, proposal: ProposalId) -> Result<ProposalRow> {
     Ok(row)
 }
 
-/// Lead time that a hold of the quicker agents needs now, microseconds: the median of some plans.
-fn lead_us(stage: &Stage<'_>) -> Result<i64> {
-    let order = EventOrder { sure_ppm: Some(QUICKER_PPM), ..EventOrder::cascade(Strategy::Hold) };
-    let plans = (0..PLANS).map(|_| {
-        let plan = events::plan(stage.operator.client(), &order)?;
-        Ok(plan.earliest_us.saturating_sub(plan.now_us))
-    });
-    let mut leads = plans.collect::<Result<Vec<i64>>>()?;
-    leads.sort_unstable();
-    let Some(median) = leads.get(leads.len() / 2) else { bail!("no plan was asked for") };
-    Ok(*median)
+/// Returns the current premium on [`QUOTED_PRICE`] for a requester who is not on the access list.
+fn premium(stage: &DemoContext<'_>) -> Result<Uftns> {
+    let (account, module) = (stage.operator.account(), Hash::ZERO);
+    let path = format!("/v1/reserve?account={account}&price_uftns={}&module={module}", QUOTED_PRICE.0);
+    // Query Alice's node, because it is known to have executed the proposal.
+    Ok(stage.alice.client().get::<ReserveAnswer>(&path)?.premium_uftns)
 }
 
 #[cfg(test)]
@@ -172,12 +154,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vote_without_effect_is_a_failure() {
+    fn vote_without_effect_fails_step() {
         let good = VoteRun { executed: true, behaviour_changed: true, ..VoteRun::default() };
         assert!(good.failures().is_empty());
         let idle = VoteRun { behaviour_changed: false, ..good.clone() };
-        assert_eq!(idle.failures(), ["the lead time of a plan did not grow: 0 ms before, 0 ms after"]);
+        assert_eq!(idle.failures(), ["the quoted premium did not fall: 0 uFTNS before, 0 uFTNS after"]);
         let lost = VoteRun { executed: false, status: "Defeated".into(), proposal: 3, ..good };
-        assert_eq!(lost.failures(), ["proposal 3 is Defeated, not Executed"]);
+        assert_eq!(lost.failures(), ["proposal 3 has status Defeated, expected Executed"]);
     }
 }

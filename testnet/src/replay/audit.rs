@@ -1,20 +1,23 @@
-//! An auditor that knows what the client sent and what it was answered, and nothing of the ledger's code: it predicts the
-//! footprint, the charges, both funds and every balance by sums of its own.
+//! Independent audit of a replay.
+//!
+//! The auditor sees only the client's requests and the ledger's responses, and shares no code with the ledger. It
+//! recomputes the emissions, charges, both funds and every balance.
 
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::AccountId;
 use serde::Serialize;
 
-/// The rules as the book states them: a gram costs 100,000 uFTNS; premium 20 %, discount 30 %, green 15 % of the base.
+/// Carbon price per gram of CO2e, in uFTNS. This constant and the percentages below follow the documented pricing
+/// rules. The percentages apply to the base price.
 const UFTNS_PER_GRAM: i128 = 100_000;
 const PREMIUM_PERCENT: i128 = 20;
 const DISCOUNT_PERCENT: i128 = 30;
 const GREEN_PERCENT: i128 = 15;
-/// Differences told, at most.
+/// Maximum number of mismatches reported.
 const FAILURES_MAX: usize = 20;
 
-/// What the client sent for one part.
+/// The client's inputs for one part.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sent {
     pub(super) requester: AccountId,
@@ -23,39 +26,40 @@ pub(super) struct Sent {
     pub(super) energy_mj: u64,
     pub(super) mg_per_kwh: u64,
     pub(super) renewable_ppm: u32,
-    /// Set aside for it.
+    /// Amount reserved in escrow for the part.
     pub(super) locked: u64,
 }
 
-/// What it was answered: base, carbon, premium, discount, green, total, returned.
+/// The ledger's price breakdown for one part: `[base price, carbon charge, premium, access discount, green discount,
+/// total, refund]`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Answered(pub(super) [u64; 7]);
+pub(super) struct PriceResponse(pub(super) [u64; 7]);
 
-/// What the auditor expects of the ledger.
+/// The auditor's independent copy of the ledger's balances and totals.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Audit {
-    /// Free balances.
+    /// Maps each account to its spendable balance.
     #[serde(skip)]
     pub(super) accounts: BTreeMap<AccountId, i128>,
-    /// The carbon pool, uFTNS.
+    /// Balance of the carbon pool, in uFTNS.
     pub carbon_pool: i128,
-    /// The access fund, uFTNS.
+    /// Balance of the access fund, in uFTNS.
     pub access_fund: i128,
-    /// In escrows, uFTNS.
+    /// Amount held in escrows, in uFTNS.
     pub locked: i128,
-    /// Fees of all transactions, uFTNS.
+    /// Total transaction fees, in uFTNS.
     pub fees: i128,
-    /// Parts paid.
+    /// Number of parts paid.
     pub parts: i128,
-    /// Energy, millijoules.
+    /// Total energy, in millijoules.
     pub energy_mj: i128,
-    /// Footprint, micrograms.
+    /// Total emissions, in micrograms.
     pub carbon_ug: i128,
-    /// Paid by requesters, uFTNS.
+    /// Total paid by requesters, in uFTNS.
     pub paid: i128,
-    /// Comparisons made.
+    /// Number of comparisons made.
     pub checks: u64,
-    /// What was not as predicted.
+    /// Mismatches between the auditor and the ledger.
     pub failures: Vec<String>,
 }
 
@@ -78,8 +82,9 @@ impl Audit {
         self.locked += amount;
     }
 
-    /// Predicts one payment and compares it with the answer. Only the base is taken from it: what a unit costs moves with use.
-    pub(super) fn paid_part(&mut self, sent: &Sent, answered: &Answered) {
+    /// Recomputes one payment and compares it with the ledger's response. Only the base price is taken from the
+    /// response, because the unit price varies with utilisation.
+    pub(super) fn paid_part(&mut self, sent: &Sent, answered: &PriceResponse) {
         let [base, carbon, premium, discount, green, total, returned] = answered.0.map(i128::from);
         let contracted = i128::from(sent.renewable_ppm);
         let footprint_ug = up(
@@ -90,7 +95,7 @@ impl Audit {
         let (due_premium, due_discount) =
             if sent.has_access { (0, base * DISCOUNT_PERCENT / 100) } else { (up(base * PREMIUM_PERCENT, 100), 0) };
         let due_discount = due_discount.min(self.access_fund);
-        // First the rate in whole millionths, then the amount.
+        // Round the rate to whole parts per million before applying it.
         let rate_ppm = GREEN_PERCENT * 10_000 * contracted / 1_000_000;
         let due_green = (base * rate_ppm / 1_000_000).min(self.carbon_pool).min(base - due_discount);
         let due_total = base + charge + due_premium - due_discount - due_green;
@@ -99,7 +104,7 @@ impl Audit {
         self.same("access discount", due_discount, discount);
         self.same("green discount", due_green, green);
         self.same("price", due_total, total);
-        self.same("what came back", i128::from(sent.locked) - due_total, returned);
+        self.same("refund", i128::from(sent.locked) - due_total, returned);
         self.carbon_pool += charge - due_green;
         self.access_fund += due_premium - due_discount;
         self.locked -= i128::from(sent.locked);
@@ -111,11 +116,11 @@ impl Audit {
         self.paid += due_total;
     }
 
-    /// Compares a prediction with what is found.
+    /// Compares an expected value with the ledger's and records any mismatch.
     pub(super) fn same(&mut self, what: &str, predicted: i128, found: i128) {
         self.checks += 1;
         if predicted != found && self.failures.len() < FAILURES_MAX {
-            self.failures.push(format!("{what}: the auditor predicts {predicted}, the ledger has {found}"));
+            self.failures.push(format!("{what}: the auditor expects {predicted}, but the ledger has {found}"));
         }
     }
 }
@@ -138,12 +143,12 @@ mod tests {
         let mut audit =
             Audit { carbon_pool: 1_000, access_fund: 10_000, locked: i128::from(locked), ..Audit::default() };
         let [carbon, premium, discount, green, total, returned] = answered;
-        audit.paid_part(&sent, &Answered([base, carbon, premium, discount, green, total, returned]));
+        audit.paid_part(&sent, &PriceResponse([base, carbon, premium, discount, green, total, returned]));
         (audit, sent)
     }
 
     #[test]
-    fn the_example_of_the_book_is_predicted_to_the_unit() {
+    fn matches_documented_example_exactly() {
         let (audit, sent) = part(5_000, [713, 0, 1_500, 187, 4_026, 10_974], 15_000);
         assert!(audit.failures.is_empty(), "{:?}", audit.failures);
         assert_eq!((audit.carbon_ug, audit.carbon_pool, audit.access_fund, audit.locked), (7_125, 1_526, 8_500, 0));
@@ -151,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn one_unit_astray_anywhere_is_found() {
+    fn detects_off_by_one_in_any_field() {
         for place in 0..6 {
             let mut answered = [713, 0, 1_500, 187, 4_026, 10_974];
             answered[place] += 1;

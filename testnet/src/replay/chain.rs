@@ -1,28 +1,28 @@
-//! One chain in memory: the ledger's own code, blocks made here.
+//! An in-memory chain that builds blocks locally and executes them with the production ledger code.
+
+use std::collections::BTreeMap;
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
-use mesh30k_ledger::features::carbon::CarbonReport;
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::invariants;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::query;
+use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::MemoryState;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, Hash, Round, TimeMs, Uftns};
-use std::collections::BTreeMap;
 
-use super::cast::account;
 use super::day::ReplayError;
+use super::participants::account;
 
-/// The most one transaction may cost.
+/// Fee limit per transaction.
 const FEE_LIMIT: Uftns = Uftns::ftns(1);
 
-/// The chain and the sums of its blocks.
+/// The ledger state and the carbon totals of its blocks.
 pub(super) struct Chain {
     pub(super) genesis: Genesis,
     pub(super) context: ChainContext,
@@ -45,7 +45,7 @@ impl Chain {
         Ok(Self { genesis, context, state, sums, transactions: 0, validator, nonces })
     }
 
-    /// Signs the next transaction of an account.
+    /// Signs a transaction with the account's next nonce.
     pub(super) fn sign(&mut self, who: &SecretKey, op: Operation) -> SignedTransaction {
         let id = account(who);
         let nonce = self.nonces.entry(id).or_default();
@@ -54,7 +54,7 @@ impl Chain {
         signed
     }
 
-    /// Carries out one block, keeps it, counts it.
+    /// Executes one block, applies its changes and adds it to the carbon totals.
     pub(super) fn block(
         &mut self,
         time: TimeMs,
@@ -83,7 +83,7 @@ impl Chain {
         Ok(execution.outcomes)
     }
 
-    /// Checks every invariant over the whole state.
+    /// Checks all ledger invariants against the whole state.
     pub(super) fn check(&self) -> Result<(), ReplayError> {
         invariants::check(&self.state).map_err(broken)
     }

@@ -1,4 +1,4 @@
-//! The recorded day: requests, jobs, grids.
+//! Loads one day of trace data: LLM requests, batch jobs and grid carbon intensity.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -14,42 +14,42 @@ use super::day::ReplayError;
 const GRIDS: &[u8] = include_bytes!("../../data/carbon_hourly_us.csv.gz");
 const REQUESTS: &[u8] = include_bytes!("../../data/llm_requests.csv.gz");
 const JOBS: &[u8] = include_bytes!("../../data/cluster_jobs.csv.gz");
-/// Bytes of one set unpacked, at most.
+/// Maximum uncompressed size of a data set, in bytes.
 const UNPACKED_MAX: u64 = 16 * 1_024 * 1_024;
-/// A day, milliseconds.
+/// Milliseconds per day.
 pub(super) const DAY_MS: u64 = 86_400_000;
-/// An hour, milliseconds.
+/// Milliseconds per hour.
 pub(super) const HOUR_MS: u64 = 3_600_000;
-/// What one token of a prompt and one of an answer take, microseconds: an assumption, the trace has no durations.
+/// Assumed processing time per prompt token, in microseconds. The trace has no durations.
 const CONTEXT_TOKEN_US: u64 = 250;
 const GENERATED_TOKEN_US: u64 = 30_000;
 const JOB_DAYS: u64 = 28;
-/// Jobs last three days at most, so that many days before a day may still run on it.
+/// Number of earlier days whose jobs may still be running. Jobs last at most three days.
 const JOB_DAYS_BEFORE: u64 = 3;
 
-/// Something to be done and paid: a request, or an hour of a job.
+/// A unit of paid work: one request, or up to one hour of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Piece {
-    /// When it is done, milliseconds into the day.
+pub(super) struct WorkItem {
+    /// Completion time, in milliseconds since midnight.
     pub(super) ends_ms: u64,
-    /// How long it took.
+    /// Duration of the work.
     pub(super) wall_us: u64,
-    /// On how many processors.
+    /// Number of CPUs used.
     pub(super) cpus: u64,
-    /// The job it is of; none for a request.
+    /// Index of the job; `None` for a request.
     pub(super) job: Option<u32>,
 }
 
-/// The recorded day.
+/// One day of trace data.
 #[derive(Debug)]
 pub(super) struct Day {
-    /// Its beginning.
+    /// Start of the day.
     pub(super) starts: TimeMs,
-    /// In order of their ends.
-    pub(super) pieces: Vec<Piece>,
-    /// How many jobs run in it.
+    /// The work, sorted by completion time.
+    pub(super) pieces: Vec<WorkItem>,
+    /// Number of jobs that run during the day.
     pub(super) jobs: u32,
-    /// Milligrams a kilowatt-hour of each grid by hour of the day; none where not reported.
+    /// Maps each power grid to its hourly carbon intensity, in grams per kWh. An hour is `None` if it was not reported.
     pub(super) grids: BTreeMap<String, [Option<f64>; 24]>,
 }
 
@@ -75,7 +75,7 @@ struct GridRow {
 }
 
 impl Day {
-    /// The day that begins with this date.
+    /// Loads the data for a date (`YYYY-MM-DD`).
     pub(super) fn load(date: &str) -> Result<Self, ReplayError> {
         let starts = parse_instant(&format!("{date}T00:00Z")).ok_or_else(|| ReplayError::Date(date.to_owned()))?;
         let grids = grids(date)?;
@@ -88,28 +88,28 @@ impl Day {
         Ok(Self { starts, pieces, jobs, grids })
     }
 
-    /// Mean of the grids that report in an hour, grams a kilowatt-hour.
+    /// Returns the mean carbon intensity in an hour, in grams per kWh. Grids without a value for that hour are skipped.
     pub(super) fn mean(&self, hour: usize) -> Option<f64> {
         let known: Vec<f64> = self.grids.values().filter_map(|hours| hours.get(hour).copied().flatten()).collect();
         (!known.is_empty()).then(|| known.iter().sum::<f64>() / known.len() as f64)
     }
 }
 
-/// The trace of 38 minutes, stretched over the day.
-fn requests() -> Result<Vec<Piece>, ReplayError> {
+/// Stretches the 38-minute request trace over the whole day.
+fn requests() -> Result<Vec<WorkItem>, ReplayError> {
     let rows: Vec<RequestRow> = rows("requests", REQUESTS)?;
     let span_ms = rows.iter().map(|row| row.t_ms).fold(1.0, f64::max);
     let piece = |row: &RequestRow| {
         let wall_us = row.context_tokens * CONTEXT_TOKEN_US + row.generated_tokens * GENERATED_TOKEN_US;
-        // The last request ends within the day.
+        // Leave a margin so that the last request finishes within the day.
         let begins_ms = (row.t_ms / span_ms * (DAY_MS - 60_000) as f64) as u64;
-        Piece { ends_ms: (begins_ms + wall_us / 1_000).min(DAY_MS - 1), wall_us, cpus: 1, job: None }
+        WorkItem { ends_ms: (begins_ms + wall_us / 1_000).min(DAY_MS - 1), wall_us, cpus: 1, job: None }
     };
     Ok(rows.iter().map(piece).collect())
 }
 
-/// Every job that runs on the day, cut at the full hours; what runs on after midnight is left to the next day.
-fn jobs(epoch_day: u64, pieces: &mut Vec<Piece>) -> Result<u32, ReplayError> {
+/// Adds one work item per job and clock hour. Work outside the day is dropped. Returns the number of jobs.
+fn jobs(epoch_day: u64, pieces: &mut Vec<WorkItem>) -> Result<u32, ReplayError> {
     let day = JOB_DAYS_BEFORE + epoch_day % (JOB_DAYS - JOB_DAYS_BEFORE);
     let (from_s, to_s) = (day * 86_400, (day + 1) * 86_400);
     let mut jobs = 0;
@@ -121,8 +121,8 @@ fn jobs(epoch_day: u64, pieces: &mut Vec<Piece>) -> Result<u32, ReplayError> {
         let mut at = begins;
         while at < ends {
             let until = ends.min((at / 3_600 + 1) * 3_600);
-            pieces.push(Piece {
-                // A millisecond early, so that an hour's last piece is paid in that hour.
+            pieces.push(WorkItem {
+                // End 1 ms early. Otherwise an item that ends on the hour would be paid in the next hour.
                 ends_ms: (until - from_s) * 1_000 - 1,
                 wall_us: (until - at) * 1_000_000,
                 cpus: row.cpus,
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_day_has_its_requests_its_job_hours_and_six_grids() {
+    fn day_contains_requests_jobs_and_six_grids() {
         let day = Day::load("2022-06-13").unwrap();
         assert_eq!(day.pieces.iter().filter(|piece| piece.job.is_none()).count(), 13_556);
         assert!(day.jobs > 400, "{}", day.jobs);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn days_without_data_are_refused() {
+    fn rejects_dates_without_data() {
         for date in ["2022-09-01", "2021-12-31", "2022-02-30", "today", ""] {
             assert!(matches!(Day::load(date), Err(ReplayError::Date(_))), "{date}");
         }

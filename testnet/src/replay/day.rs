@@ -1,13 +1,12 @@
-//! The day, hour by hour: oracles report, work is asked for, done and paid, the sums are audited.
+//! Replays a day hour by hour: oracles report intensities, work is requested and paid for, and the totals are audited.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use mesh30k_api::client::carbon_book::CarbonBook;
-use mesh30k_grid::{Basis, GridBook, read_document};
+use mesh30k_client::carbon_totals::CarbonTotals;
+use mesh30k_grid::{Basis, IntensityCache, read_document};
 use mesh30k_ledger::codec::CodecError;
 use mesh30k_ledger::features::carbon;
-use mesh30k_ledger::features::carbon::IntensityBasis;
 use mesh30k_ledger::features::escrow::carbon_ug;
 use mesh30k_ledger::features::topology::AgentRegistration;
 use mesh30k_ledger::operation::{
@@ -15,101 +14,102 @@ use mesh30k_ledger::operation::{
     RegisterHost, ReportIntensity, RetireCredits, SignalEmergency,
 };
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::query;
+use mesh30k_ledger::query::{self, IntensityBasis};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, TimeMs, Uftns};
 use serde::Serialize;
 
-use super::audit::{Answered, Audit, Sent};
-use super::cast::{AGENTS_PER_CLASS, BALANCE, Cast, FUND, account};
+use super::audit::{Audit, PriceResponse, Sent};
 use super::chain::Chain;
 use super::data::{Day, HOUR_MS};
-use super::plan::{MODULE, Order, Plan, TASK};
+use super::participants::{AGENTS_PER_CLASS, BALANCE, FUND, Participants, account};
+use super::plan::{MODULE, Plan, PlannedEscrow, TASK};
 
-/// Which day, and who asks for what.
+/// Options of a replay.
 #[derive(Clone, Debug)]
 pub struct ReplayOptions {
-    /// A date of the hourly series.
+    /// The date to replay. It must be covered by the hourly carbon data.
     pub date: String,
-    /// Decides who asks for what and who works.
+    /// Seed for assigning work to requesters and hosts.
     pub seed: u64,
-    /// Where the sums go, for `carbon report --file`.
+    /// File to write the carbon totals to, for `carbon report --file`.
     pub out: Option<PathBuf>,
 }
 
-/// What came of it.
+/// The results of a replay.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReplaySummary {
     pub date: String,
     pub seed: u64,
-    /// Jobs that ran.
+    /// Number of jobs that ran.
     pub jobs: u32,
-    /// Transactions carried out.
+    /// Number of transactions executed.
     pub transactions: u64,
-    /// The state after the day: same date, same seed, same root.
+    /// State root at the end of the day. It depends only on the date and the seed.
     pub state_root: Hash,
-    /// Parts by where their intensity came from.
+    /// Maps each source of carbon intensity data to the number of parts that used it.
     pub intensity_sources: BTreeMap<&'static str, u64>,
-    /// The region with an emergency, and until when.
+    /// Declared emergencies, as `("region kind", end time)`.
     pub emergencies: Vec<(String, TimeMs)>,
-    /// Credits issued and retired, micrograms.
+    /// Carbon credits issued and retired, in micrograms.
     pub credits_ug: (u64, u64),
-    /// The auditor's own sums.
+    /// The auditor's independent totals.
     pub audit: Audit,
-    /// The ledger's sums, as `carbon report` draws them.
-    pub book: CarbonBook,
+    /// The ledger's totals, in the format that `carbon report` displays.
+    pub book: CarbonTotals,
 }
 
-/// Why a day was not replayed.
+/// An error that aborts a replay.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// No such day.
-    #[error("`{0}` is no day of the hourly series; it has 2022-01-01 to 2022-08-31")]
+    /// The date is invalid or has no data.
+    #[error("no data for date `{0}`; choose a date from 2022-01-01 to 2022-08-31")]
     Date(String),
-    /// A shipped set is damaged.
-    #[error("the shipped {set} cannot be used: {reason}")]
+    /// An embedded data set is corrupt.
+    #[error("the embedded {set} data is invalid: {reason}")]
     Data { set: &'static str, reason: String },
-    /// The ledger refused a block or is broken.
-    #[error("the ledger does not take it: {0}")]
+    /// The ledger rejected a block or violated an invariant.
+    #[error("ledger error: {0}")]
     Ledger(String),
-    /// A transaction that should have passed.
+    /// The ledger rejected a transaction that should have succeeded.
     #[error("the ledger rejected {what}: {why}")]
     Rejected { what: String, why: String },
-    /// The sums cannot be written.
-    #[error("the sums cannot be written to {path}")]
+    /// The output file cannot be written.
+    #[error("cannot write the carbon totals to {path}")]
     Write {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    /// Bytes that are none.
+    /// Decoding failed.
     #[error(transparent)]
     Codec(#[from] CodecError),
 }
 
 struct Replay {
     day: Day,
-    cast: Cast,
+    participants: Participants,
     plan: Plan,
     chain: Chain,
     audit: Audit,
-    books: Vec<Option<GridBook>>,
+    books: Vec<Option<IntensityCache>>,
     sources: BTreeMap<&'static str, u64>,
 }
 
-/// Replays a day and audits it.
+/// Replays and audits one day.
 ///
 /// # Errors
-/// [`ReplayError`]; sums that differ are no error but stand in the summary.
+/// Returns [`ReplayError`] if the replay cannot complete. Audit mismatches are not errors; they are listed in the
+/// summary.
 pub fn run(options: &ReplayOptions) -> Result<ReplaySummary, ReplayError> {
-    let (day, cast) = (Day::load(&options.date)?, Cast::new()?);
-    let plan = Plan::draw(&day, &cast, options.seed);
-    let genesis = cast.genesis(TimeMs(day.starts.0 - 120_000))?;
-    let chain = Chain::new(genesis, cast.validator.clone())?;
-    let book = |zone: &str| GridBook::new("the hourly series".to_owned(), zone.to_owned(), HOUR_MS - 1);
-    let books = cast.hosts.iter().map(|host| host.grid.map(|(_, zone)| book(zone))).collect();
+    let (day, participants) = (Day::load(&options.date)?, Participants::new()?);
+    let plan = Plan::draw(&day, &participants, options.seed);
+    let genesis = participants.genesis(TimeMs(day.starts.0 - 120_000))?;
+    let chain = Chain::new(genesis, participants.validator.clone())?;
+    let book = |zone: &str| IntensityCache::new("the hourly carbon data".to_owned(), zone.to_owned(), HOUR_MS - 1);
+    let books = participants.hosts.iter().map(|host| host.grid.map(|(_, zone)| book(zone))).collect();
     let audit = Audit { carbon_pool: i128::from(FUND.0), access_fund: i128::from(FUND.0), ..Audit::default() };
-    let mut replay = Replay { day, cast, plan, chain, audit, books, sources: BTreeMap::new() };
+    let mut replay = Replay { day, participants, plan, chain, audit, books, sources: BTreeMap::new() };
     replay.set_up()?;
     for hour in 0..24 {
         replay.open_hour(hour, &options.date)?;
@@ -132,7 +132,7 @@ impl Replay {
         let owners: Vec<AccountId> = self.chain.genesis.accounts.iter().map(|entry| entry.policy.account()).collect();
         owners.into_iter().for_each(|id| self.audit.owns(id, BALANCE.0));
         let mut batch = Vec::new();
-        for host in &self.cast.hosts {
+        for host in &self.participants.hosts {
             let agent = |nth: u64| AgentRegistration {
                 key: host.agent_key(nth).public(),
                 class: if nth < AGENTS_PER_CLASS { AgentClass::D } else { AgentClass::C },
@@ -141,11 +141,11 @@ impl Replay {
             let agents = (0..2 * AGENTS_PER_CLASS).map(agent).collect();
             batch.push(self.chain.sign(&host.key, Operation::RegisterHost(RegisterHost { node: None, agents })));
         }
-        self.carry_out(TimeMs(self.day.starts.0 - 60_000), batch).map(drop)
+        self.execute_block(TimeMs(self.day.starts.0 - 60_000), batch).map(drop)
     }
 
-    /// Carries out a block in which everything must pass; the auditor hears of the fees.
-    fn carry_out(&mut self, time: TimeMs, batch: Vec<SignedTransaction>) -> Result<Vec<Effect>, ReplayError> {
+    /// Executes a block in which every transaction must succeed, and reports the fees to the auditor.
+    fn execute_block(&mut self, time: TimeMs, batch: Vec<SignedTransaction>) -> Result<Vec<Effect>, ReplayError> {
         let senders: Vec<AccountId> = batch.iter().map(|signed| signed.tx.account).collect();
         let outcomes = self.chain.block(time, batch)?;
         let mut effects = Vec::with_capacity(outcomes.len());
@@ -154,7 +154,7 @@ impl Replay {
             match outcome {
                 Outcome::Executed { effect, .. } => effects.push(effect),
                 Outcome::Rejected { rejection, .. } => {
-                    let what = format!("a transaction of {sender}");
+                    let what = format!("a transaction from {sender}");
                     return Err(ReplayError::Rejected { what, why: rejection.to_string() });
                 }
             }
@@ -162,13 +162,13 @@ impl Replay {
         Ok(effects)
     }
 
-    /// Oracles report, hosts look at their grids, escrows of the hour are opened.
+    /// Starts an hour: submits oracle reports, updates the hosts' grid intensities and opens the hour's escrows.
     fn open_hour(&mut self, hour: usize, date: &str) -> Result<(), ReplayError> {
         let time = self.day.starts.plus_ms(hour as u64 * HOUR_MS + 1);
         let mut batch = Vec::new();
         if let Some(mean) = self.day.mean(hour) {
-            let region = self.cast.hosts.first().map(|host| host.region);
-            for officer in &self.cast.officers {
+            let region = self.participants.hosts.first().map(|host| host.region);
+            for officer in &self.participants.officers {
                 let Some(region) = region else { continue };
                 let word = ReportIntensity { region, mg_per_kwh: (mean * 1_000.0).round() as u64 };
                 batch.push(self.chain.sign(officer, Operation::ReportIntensity(word)));
@@ -176,14 +176,14 @@ impl Replay {
         }
         if hour == self.plan.emergency.from_hour {
             let until = Some(self.day.starts.plus_ms(self.plan.emergency.to_hour as u64 * HOUR_MS));
-            for officer in self.cast.officers.iter().take(2) {
+            for officer in self.participants.officers.iter().take(2) {
                 let (region, kind) = (self.plan.emergency.region, "flood".to_owned());
                 batch.push(
                     self.chain.sign(officer, Operation::SignalEmergency(SignalEmergency { region, kind, until })),
                 );
             }
         }
-        for (host, book) in self.cast.hosts.iter().zip(&mut self.books) {
+        for (host, book) in self.participants.hosts.iter().zip(&mut self.books) {
             let (Some((grid, zone)), Some(book)) = (host.grid, book) else { continue };
             let grams = self.day.grids.get(grid).and_then(|hours| hours.get(hour).copied().flatten());
             let document = serde_json::json!({
@@ -193,7 +193,7 @@ impl Replay {
         }
         let end = self.day.starts.plus_ms(48 * HOUR_MS);
         for order in self.plan.orders.iter_mut().filter(|order| order.hour == hour) {
-            let Some(who) = self.cast.requesters.get(order.requester) else { continue };
+            let Some(who) = self.participants.requesters.get(order.requester) else { continue };
             let open = EscrowOpen {
                 task: Hash::of(TASK),
                 module: Hash::of(MODULE),
@@ -210,10 +210,10 @@ impl Replay {
             let purpose = DeclarePurpose { escrow, purpose: order.purpose };
             batch.extend([opened, self.chain.sign(&who.key, Operation::DeclarePurpose(purpose))]);
         }
-        self.carry_out(time, batch).map(drop)
+        self.execute_block(time, batch).map(drop)
     }
 
-    /// A block a minute with what was finished in it.
+    /// Executes one block per minute, which pays for the work completed in that minute.
     fn work_hour(&mut self, hour: usize) -> Result<(), ReplayError> {
         for minute in 0..60 {
             let ends_ms = (hour as u64 * 60 + minute + 1) * 60_000;
@@ -223,11 +223,13 @@ impl Replay {
             while let Some(work) = self.plan.take(&self.day, ends_ms) {
                 let (mg_per_kwh, source) = self.intensity(work.host, time)?;
                 *self.sources.entry(source).or_default() += 1;
-                let (Some(host), Some(order)) = (self.cast.hosts.get(work.host), self.plan.orders.get(work.order))
+                let (Some(host), Some(order)) =
+                    (self.participants.hosts.get(work.host), self.plan.orders.get(work.order))
                 else {
                     continue;
                 };
-                let (Some(who), Some(escrow)) = (self.cast.requesters.get(order.requester), order.escrow) else {
+                let (Some(who), Some(escrow)) = (self.participants.requesters.get(order.requester), order.escrow)
+                else {
                     continue;
                 };
                 let report = work.report(host, mg_per_kwh);
@@ -247,45 +249,47 @@ impl Replay {
             if batch.is_empty() {
                 continue;
             }
-            for (sent, effect) in sent.iter().zip(self.carry_out(time, batch)?) {
+            for (sent, effect) in sent.iter().zip(self.execute_block(time, batch)?) {
                 let Effect::PartReleased(PartReleased { price: p, returned, .. }) = effect else { continue };
                 let all = [p.base, p.carbon, p.premium, p.discount, p.green, p.total, returned];
-                self.audit.paid_part(sent, &Answered(all.map(|amount| amount.0)));
+                self.audit.paid_part(sent, &PriceResponse(all.map(|amount| amount.0)));
             }
         }
         Ok(())
     }
 
-    /// What a host states, and where that is from: chosen by the code that a node runs.
+    /// Returns a host's carbon intensity and the source of that value. It uses the same selection code as a real node.
     fn intensity(&self, host: usize, now: TimeMs) -> Result<(u64, &'static str), ReplayError> {
-        let missing = || ReplayError::Ledger("a host is missing".to_owned());
+        let missing = || ReplayError::Ledger("host index out of range".to_owned());
         let (record, book) =
-            (self.cast.hosts.get(host).ok_or_else(missing)?, self.books.get(host).ok_or_else(missing)?);
-        let ledger = carbon::intensity(&self.chain.state, record.region);
+            (self.participants.hosts.get(host).ok_or_else(missing)?, self.books.get(host).ok_or_else(missing)?);
+        let ledger = query::intensity(&self.chain.state, record.region);
         let ledger = ledger.map_err(|error| ReplayError::Ledger(error.to_string()))?;
         let of_ledger = match ledger.basis {
             IntensityBasis::Oracles { .. } => "live: median of oracles",
-            IntensityBasis::AnnualAverage => "annual average of the country",
-            IntensityBasis::Fallback => "FALLBACK: the mean of all countries, for this one has no figure",
+            IntensityBasis::AnnualAverage => "country's annual average",
+            IntensityBasis::Fallback => "FALLBACK: mean of all countries (no data for this country)",
         };
         let Some(book) = book else { return Ok((ledger.mg_per_kwh, of_ledger)) };
         let chosen = book.choose(now, ledger.mg_per_kwh);
         let source = match chosen.basis {
             Basis::Own => "hourly: the host's own grid",
-            Basis::OwnRaised => "hourly, raised to a quarter of what is in force: the ledger believes no less",
-            Basis::Fallback(_) => "FALLBACK: the host's grid reported nothing, so the ledger's figure",
+            Basis::OwnRaised => "hourly, raised to the accepted minimum (a quarter of the ledger's value)",
+            Basis::Fallback(_) => "FALLBACK: the ledger's value (the host's grid did not report)",
         };
         Ok((chosen.mg_per_kwh, source))
     }
 
-    /// At the end of the day the cleanest host claims what it saved against the ledger's figure, and retires half of it.
+    /// Claims carbon credits for the host on the low-carbon BPAT grid, and retires half of them. The credits equal the
+    /// emissions saved relative to the ledger's carbon intensity.
     fn save(&mut self) -> Result<(), ReplayError> {
         let failed = |error: mesh30k_ledger::state::StateError| ReplayError::Ledger(error.to_string());
-        let Some(host) = self.cast.hosts.iter().find(|host| host.grid.is_some_and(|(grid, _)| grid == "BPAT")) else {
+        let Some(host) = self.participants.hosts.iter().find(|host| host.grid.is_some_and(|(grid, _)| grid == "BPAT"))
+        else {
             return Ok(());
         };
         let used = self.chain.sums.by(|key| key.host).remove(&host.node).unwrap_or_default();
-        let in_force = carbon::intensity(&self.chain.state, host.region).map_err(failed)?.mg_per_kwh;
+        let in_force = query::intensity(&self.chain.state, host.region).map_err(failed)?.mg_per_kwh;
         let baseline_ug = carbon_ug(used.energy_mj, in_force, 0).unwrap_or(u64::MAX);
         if baseline_ug <= used.carbon_ug {
             return Ok(());
@@ -293,25 +297,26 @@ impl Replay {
         let evidence = Hash::of(b"the day's receipts against the median in force at its end");
         let claim = ClaimSaving { evidence, baseline_ug, actual_ug: used.carbon_ug };
         let mut batch = vec![self.chain.sign(&host.key, Operation::ClaimSaving(claim))];
-        for officer in self.cast.officers.iter().take(2) {
+        for officer in self.participants.officers.iter().take(2) {
             batch.push(self.chain.sign(officer, Operation::AttestSaving(AttestSaving { evidence })));
         }
         let amount_ug = ((baseline_ug - used.carbon_ug) / 2).max(1);
         batch.push(self.chain.sign(&host.key, Operation::RetireCredits(RetireCredits { amount_ug })));
-        self.carry_out(self.day.starts.plus_ms(24 * HOUR_MS), batch).map(drop)
+        self.execute_block(self.day.starts.plus_ms(24 * HOUR_MS), batch).map(drop)
     }
 
-    /// The auditor's predictions against the state and against the report.
+    /// Compares the auditor's totals with the ledger state and the carbon report.
     fn compare(&mut self) -> Result<(), ReplayError> {
         let failed = |error: mesh30k_ledger::state::StateError| ReplayError::Ledger(error.to_string());
-        let (state, validator) = (&self.chain.state, account(&self.cast.validator));
+        let (state, validator) = (&self.chain.state, account(&self.participants.validator));
         let totals = query::totals(state).map_err(failed)?;
         let found = |amount: Uftns| i128::from(amount.0);
         let mut free = 0;
         for (id, predicted) in self.audit.accounts.clone() {
             let balance = query::account(state, &id).map_err(failed)?.map_or(0, |account| found(account.balance));
             free += balance;
-            // What the validator gets of the fees and what is burned of them are told apart by the ledger alone.
+            // Skip the validator's balance. Fees are partly burned and partly paid to the validator, and the auditor
+            // does not know the split. Their sum is checked below.
             if id != validator {
                 self.audit.same(&format!("balance of {id}"), predicted, balance);
             }
@@ -329,7 +334,7 @@ impl Replay {
         let reported = [sums.parts, sums.energy_mj, sums.carbon_ug, sums.total_uftns].map(i128::from);
         let own = [self.audit.parts, self.audit.energy_mj, self.audit.carbon_ug, self.audit.paid];
         for ((what, own), reported) in ["parts", "energy", "footprint", "paid"].into_iter().zip(own).zip(reported) {
-            self.audit.same(&format!("{what} of the report"), own, reported);
+            self.audit.same(&format!("{what} in the report"), own, reported);
         }
         Ok(())
     }
@@ -341,9 +346,9 @@ impl Replay {
         let credits = query::credit_totals(&self.chain.state).map_err(failed)?;
         let emergencies = carbon::emergencies(&self.chain.state).map_err(failed)?;
         let opening = self.chain.genesis.pools;
-        let mut book = CarbonBook::of(&self.chain.sums, tip.height, tip.time, 0, opening, totals);
-        book.names.extend(self.cast.requesters.iter().map(|who| (who.id, who.name.clone())));
-        book.names.extend(self.cast.hosts.iter().map(|host| (host.id, host.name.clone())));
+        let mut book = CarbonTotals::of(&self.chain.sums, tip.height, tip.time, 0, opening, totals);
+        book.names.extend(self.participants.requesters.iter().map(|who| (who.id, who.name.clone())));
+        book.names.extend(self.participants.hosts.iter().map(|host| (host.id, host.name.clone())));
         Ok(ReplaySummary {
             date: options.date.clone(),
             seed: options.seed,
@@ -363,15 +368,15 @@ impl Replay {
     }
 }
 
-impl Order {
-    /// Set aside for each part: amount and reserve.
+impl PlannedEscrow {
+    /// Returns the amount locked per part: the payment plus the reserve.
     fn locked_per_part(&self) -> u64 {
         self.amount().saturating_mul(2)
     }
 }
 
 impl ReplaySummary {
-    /// What does not hold; empty when everything does.
+    /// Returns the checks that failed; empty if all passed.
     #[must_use]
     pub fn failures(&self) -> Vec<String> {
         let mut failures = self.book.failures();
@@ -385,7 +390,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_day_balances_to_the_unit_and_follows_from_its_seed() {
+    fn replayed_day_passes_audit() {
         let options = |seed| ReplayOptions { date: "2022-06-13".to_owned(), seed, out: None };
         let summary = run(&options(1)).unwrap();
         assert!(summary.failures().is_empty(), "{:?}", summary.failures());
@@ -393,7 +398,7 @@ mod tests {
         let fallbacks: Vec<_> = summary.intensity_sources.keys().filter(|name| name.starts_with("FALLBACK")).collect();
         assert_eq!(fallbacks.len(), 2, "the hour CISO did not report, and the place without a grid");
         assert!(summary.credits_ug.0 > summary.credits_ug.1 && summary.credits_ug.1 > 0);
-        // A book that lost a line does not balance.
+        // The carbon report must fail its checks if a row is missing.
         let mut book = summary.book.clone();
         book.uses.pop();
         assert!(!book.failures().is_empty());

@@ -1,10 +1,16 @@
-//! A day of recorded work over recorded grids, carried out by the real ledger.
+//! Carbon accounting replay: runs one day of recorded workloads and grid data through the production ledger.
+//!
+//! [`run`] loads the traces for the date in [`ReplayOptions`] and assigns each request and job to a synthetic requester
+//! and host. It then executes the escrows, receipts and payments on an in-memory chain. An independent auditor
+//! recomputes every charge and balance, and [`ReplaySummary`] lists any mismatch.
+//!
+//! The same date and seed always give the same state root.
 
 mod audit;
-mod cast;
 mod chain;
 mod data;
 mod day;
+mod participants;
 mod plan;
 mod random;
 

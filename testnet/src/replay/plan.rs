@@ -1,32 +1,34 @@
-//! Who asks for which piece, for what, and who does it: drawn by the seed before the day begins.
+//! Assigns a requester, purpose and host to each piece of work. The plan is generated from the seed before the replay
+//! starts.
 
 use std::collections::BTreeMap;
 
-use mesh30k_execution::energy::{Usage, class_power_mw, measure};
 use mesh30k_ledger::features::escrow::{EnergyMethod, FUEL_PER_UNIT, TaskReport, carbon_ug, task_units};
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::types::{AgentClass, AgentId, EscrowId, Hash, Region};
+use mesh30k_sandbox::energy::{Usage, class_power_mw, measure};
 
-use super::cast::{AGENTS_PER_CLASS, Cast, Host};
-use super::data::{Day, HOUR_MS, Piece};
+use super::data::{Day, HOUR_MS, WorkItem};
+use super::participants::{AGENTS_PER_CLASS, Host, Participants};
 use super::random::Draws;
 
-/// Names what every escrow is for.
+/// Placeholder task description, used in every escrow.
 pub(super) const TASK: &[u8] = b"a piece of the recorded day";
-/// Stands for what ran.
+/// Placeholder module, because the traces do not record what ran.
 pub(super) const MODULE: &[u8] = b"what ran is not in the traces";
-/// Fuel of a joule at the power of the class: work costs in proportion to what it could draw.
+/// Fuel per millijoule of nominal energy. This makes the price of work proportional to its nominal energy.
 const FUEL_PER_MJ: u64 = 10_000;
-/// What hosts with calibrated fuel measured, millijoules per 10^9 fuel: a little below the power of the class.
+/// Energy per 10^9 fuel, in millijoules, for hosts that estimate energy from fuel. Their estimates are slightly below
+/// the nominal energy.
 const CALIBRATED_MJ_PER_GFUEL: u64 = 85_000;
-/// What is set aside for a unit, uFTNS: twice the voted price.
+/// Amount reserved per work unit, in uFTNS: twice the unit price parameter.
 const AMOUNT_PER_UNIT: u64 = 20;
 
-/// An escrow: the requests of an account in an hour, or one job.
+/// A planned escrow. It covers either one job, or all of one account's requests in one hour.
 #[derive(Debug)]
-pub(super) struct Order {
+pub(super) struct PlannedEscrow {
     pub(super) requester: usize,
-    /// When it is opened.
+    /// The hour in which the escrow is opened.
     pub(super) hour: usize,
     pub(super) purpose: Purpose,
     pub(super) parts: u32,
@@ -34,7 +36,7 @@ pub(super) struct Order {
     units_max: u64,
 }
 
-/// An emergency of the day.
+/// The emergency that is declared during the day.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PlannedEmergency {
     pub(super) region: Region,
@@ -42,59 +44,60 @@ pub(super) struct PlannedEmergency {
     pub(super) to_hour: usize,
 }
 
-/// A piece with who does it.
+/// A piece of work with its assigned host and agent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Work {
-    piece: Piece,
+    piece: WorkItem,
     pub(super) order: usize,
     part: u32,
     pub(super) host: usize,
-    /// Which of its agents.
+    /// Index of the agent on its host.
     pub(super) nth: u64,
-    /// How busy the machine was, percent.
+    /// Host utilisation, in percent.
     busy_percent: u64,
 }
 
-/// All of it.
+/// All escrows and work of the day.
 #[derive(Debug)]
 pub(super) struct Plan {
-    pub(super) orders: Vec<Order>,
+    pub(super) orders: Vec<PlannedEscrow>,
     pub(super) emergency: PlannedEmergency,
     work: Vec<Work>,
     taken: usize,
 }
 
-impl Order {
-    /// The most a part's worker is paid; as much is reserved for carbon and premium.
+impl PlannedEscrow {
+    /// Returns the maximum payment to a part's worker. The same amount is reserved again for the carbon charge and
+    /// premium.
     pub(super) fn amount(&self) -> u64 {
         self.units_max.saturating_mul(AMOUNT_PER_UNIT)
     }
 }
 
 impl Plan {
-    pub(super) fn draw(day: &Day, cast: &Cast, seed: u64) -> Self {
+    pub(super) fn draw(day: &Day, participants: &Participants, seed: u64) -> Self {
         let mut draws = Draws::new(seed);
-        let emergency = PlannedEmergency { region: flooded(cast), from_hour: 10, to_hour: 18 };
+        let emergency = PlannedEmergency { region: flooded(participants), from_hour: 10, to_hour: 18 };
         let mut plan = Self { orders: Vec::new(), emergency, work: Vec::new(), taken: 0 };
         let mut requests: BTreeMap<(usize, usize), usize> = BTreeMap::new();
         let mut jobs: BTreeMap<u32, (usize, usize, u64)> = BTreeMap::new();
         for piece in &day.pieces {
             let hour = usize::try_from(piece.ends_ms / HOUR_MS).unwrap_or(23);
-            let host = usize::try_from(draws.below(cast.hosts.len() as u64)).unwrap_or(0);
+            let host = usize::try_from(draws.below(participants.hosts.len() as u64)).unwrap_or(0);
             let nth = draws.below(AGENTS_PER_CLASS);
             let busy_percent = 60 + draws.below(41);
-            let requester = weighted(cast, &mut draws);
+            let requester = weighted(participants, &mut draws);
             let (order, host, nth) = match piece.job {
                 None => {
                     let known = requests.get(&(requester, hour)).copied();
-                    let order = known.unwrap_or_else(|| plan.open(cast, requester, hour, &mut draws));
+                    let order = known.unwrap_or_else(|| plan.open(participants, requester, hour, &mut draws));
                     requests.insert((requester, hour), order);
                     (order, host, nth)
                 }
                 Some(job) => {
                     let known = jobs.get(&job).copied();
                     let known = known.unwrap_or_else(|| {
-                        (plan.open(cast, requester, hour, &mut draws), host, AGENTS_PER_CLASS + nth)
+                        (plan.open(participants, requester, hour, &mut draws), host, AGENTS_PER_CLASS + nth)
                     });
                     jobs.insert(job, known);
                     known
@@ -105,13 +108,13 @@ impl Plan {
         plan
     }
 
-    fn open(&mut self, cast: &Cast, requester: usize, hour: usize, draws: &mut Draws) -> usize {
-        let who = cast.requesters.get(requester);
+    fn open(&mut self, participants: &Participants, requester: usize, hour: usize, draws: &mut Draws) -> usize {
+        let who = participants.requesters.get(requester);
         let drawn = who.and_then(|who| draws.choose(who.purposes)).copied().unwrap_or(Purpose::GeneralResearch);
         let PlannedEmergency { region, from_hour, to_hour } = self.emergency;
         let flooded = who.is_some_and(|who| who.region == region) && (from_hour..to_hour).contains(&hour);
         let purpose = if flooded { Purpose::DisasterResponse } else { drawn };
-        self.orders.push(Order { requester, hour, purpose, parts: 0, escrow: None, units_max: 0 });
+        self.orders.push(PlannedEscrow { requester, hour, purpose, parts: 0, escrow: None, units_max: 0 });
         self.orders.len() - 1
     }
 
@@ -123,7 +126,7 @@ impl Plan {
         self.work.push(work);
     }
 
-    /// The next piece that ends before this, milliseconds into the day.
+    /// Takes the next work item that ends before `before_ms` (milliseconds since midnight).
     pub(super) fn take(&mut self, day: &Day, before_ms: u64) -> Option<Work> {
         debug_assert_eq!(day.pieces.len(), self.work.len());
         let work = self.work.get(self.taken).copied().filter(|work| work.piece.ends_ms < before_ms)?;
@@ -132,15 +135,18 @@ impl Plan {
     }
 }
 
-/// Where the emergency is.
-fn flooded(cast: &Cast) -> Region {
-    let known = |letters: &str| cast.requesters.iter().map(|who| who.region).find(|region| region.as_str() == letters);
-    known("BD").or_else(|| cast.requesters.first().map(|who| who.region)).unwrap_or_else(|| cast.hosts[0].region)
+/// Returns the region of the emergency.
+fn flooded(participants: &Participants) -> Region {
+    let known =
+        |letters: &str| participants.requesters.iter().map(|who| who.region).find(|region| region.as_str() == letters);
+    known("BD")
+        .or_else(|| participants.requesters.first().map(|who| who.region))
+        .unwrap_or_else(|| participants.hosts[0].region)
 }
 
-fn weighted(cast: &Cast, draws: &mut Draws) -> usize {
-    let mut left = draws.below(cast.requesters.iter().map(|who| who.weight).sum());
-    for (at, who) in cast.requesters.iter().enumerate() {
+fn weighted(participants: &Participants, draws: &mut Draws) -> usize {
+    let mut left = draws.below(participants.requesters.iter().map(|who| who.weight).sum());
+    for (at, who) in participants.requesters.iter().enumerate() {
         match left.checked_sub(who.weight) {
             Some(rest) => left = rest,
             None => return at,
@@ -158,7 +164,7 @@ impl Work {
         class_power_mw(self.class()).saturating_mul(self.piece.cpus)
     }
 
-    /// Millijoules at the power of the class.
+    /// Returns the energy at the class's nominal power, in millijoules.
     fn nominal_mj(&self) -> u64 {
         let product = u128::from(self.power_mw()) * u128::from(self.piece.wall_us);
         u64::try_from(product.div_ceil(1_000_000)).unwrap_or(u64::MAX)
@@ -168,7 +174,8 @@ impl Work {
         self.nominal_mj().saturating_mul(FUEL_PER_MJ).max(FUEL_PER_UNIT)
     }
 
-    /// What host and agent sign. The energy is found by the code that a node runs; its inputs are derived from the trace.
+    /// Builds the report that the host and agent sign. The production code computes the energy from inputs derived from
+    /// the trace.
     pub(super) fn report(&self, host: &Host, intensity_mg_per_kwh: u64) -> TaskReport {
         let counter = self.nominal_mj().saturating_mul(10 * self.busy_percent);
         let energy = measure(&Usage {

@@ -1,6 +1,6 @@
-//! Draws that follow from a seed.
+//! A seeded random number generator.
 
-/// SplitMix64: small, the same everywhere, good enough to choose who asks for what.
+/// SplitMix64, which is small, portable and good enough for assigning work.
 #[derive(Debug, Clone)]
 pub(super) struct Draws(u64);
 
@@ -17,12 +17,12 @@ impl Draws {
         mixed ^ (mixed >> 31)
     }
 
-    /// Below `end`; 0 when that is 0.
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     pub(super) fn below(&mut self, end: u64) -> u64 {
         self.next().checked_rem(end).unwrap_or(0)
     }
 
-    /// One of these; none of nothing.
+    /// Returns a random element, or `None` if the slice is empty.
     pub(super) fn choose<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         let at = self.below(from.len() as u64);
         from.get(usize::try_from(at).unwrap_or(0))

@@ -1,29 +1,29 @@
-//! Writes the inputs that fuzzing begins with: `.tools/fuzz.sh corpus`. Always the same bytes.
+//! Writes the deterministic seed corpus for the fuzz targets. Run it with `.tools/fuzz.sh corpus`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
 
 use borsh::BorshSerialize;
-// What the instrumented crates call on every edge.
-use libfuzzer_sys as _;
-use mesh30k_chain::{Complaint, Restart, SignedRestart, SignedStatement, Statement, TailBlock};
+use mesh30k_chain_core::{Complaint, Restart, SignedRestart, SignedStatement, Statement, TailBlock};
 use mesh30k_consensus::finality::Evidence;
 use mesh30k_consensus::finality::snapshot::Pair;
-use mesh30k_core::heartbeat::{BatchKind, HostBatch};
-use mesh30k_core::lead::{Fencing, LeaseGrant, SectorEntry};
-use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::Hlc;
 use mesh30k_fuzz::common::{key, operator, vote};
 use mesh30k_fuzz::files::ARCHIVE;
 use mesh30k_fuzz::operations::Step;
-use mesh30k_fuzz::wire::{ledger, sectors, tasks};
+use mesh30k_fuzz::wire::{self, ledger, sectors, tasks};
 use mesh30k_fuzz::world::CERTIFIED;
-use mesh30k_fuzz::{lanes, orders, raft, scene, sign_log, snapshot, wire};
+use mesh30k_fuzz::{lanes, orders, raft, scene, sign_log, snapshot};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::export::export;
 use mesh30k_ledger::finality::SignedHeader;
-use mesh30k_ledger::restore::travels;
+use mesh30k_ledger::restore::belongs_in_snapshot;
 use mesh30k_ledger::state::StateRead as _;
 use mesh30k_ledger::types::{AgentId, ClusterId, Epoch, Hash, Height, NodeId, Round, SectorId, TimeMs};
-use std::collections::BTreeMap;
-use std::path::Path;
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::heartbeat::{BatchKind, HostBatch};
+use mesh30k_membership_core::lead::{LeaseGrant, SectorEntry};
+use mesh30k_types::time::TimeUs;
+use mesh30k_types::wire::Hlc;
 
 fn main() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
@@ -49,7 +49,7 @@ fn input(target: &'static str, name: &str, bytes: impl Into<Vec<u8>>) -> Input {
     (target, name.to_owned(), bytes.into())
 }
 
-/// A value of a target that reads several kinds.
+/// Returns an input for a target that decodes several types. The first byte selects the type.
 fn kind<T: BorshSerialize>(target: &'static str, name: &str, kind: u8, value: &T) -> Input {
     input(target, name, [&[kind], encode(value).as_slice()].concat())
 }
@@ -100,11 +100,11 @@ fn operations() -> Vec<Input> {
 
 fn snapshots() -> Vec<Input> {
     let state = &CERTIFIED.world.state;
-    // A few of everything that travels.
+    // Take a few records of each kind that snapshots include.
     let mut pairs: Vec<Pair> = Vec::new();
     for domain in 0..=u8::MAX {
         let page = state.scan(&[domain], &[], 4).expect("memory can be read");
-        pairs.extend(page.into_iter().filter(|(key, value)| travels(key) && value.len() < 200));
+        pairs.extend(page.into_iter().filter(|(key, value)| belongs_in_snapshot(key) && value.len() < 200));
     }
     pairs.truncate(12);
     let bytes = encode(&pairs);
@@ -119,7 +119,8 @@ fn ledger_files() -> Vec<Input> {
     let world = &CERTIFIED.world;
     let mut lines = Vec::new();
     export(&world.state, |line| lines.push(line)).expect("memory can be read");
-    // The first of each kind that is short: the root no longer fits, which the target mends.
+    // Keep the first two short lines of each kind. This invalidates the state root in the header, but the fuzz target
+    // recomputes it.
     let (mut kinds, mut some) = (BTreeMap::new(), vec![lines[0].clone()]);
     for line in &lines[1..] {
         let kind = line.split_once("\"kind\":").map_or("", |(_, rest)| rest.split(',').next().unwrap_or(""));
@@ -156,7 +157,7 @@ fn restarts() -> Vec<Input> {
         SignedStatement { statement, signature }
     };
     let order = Restart {
-        stays: Vec::new(),
+        retained: Vec::new(),
         context: world.context,
         base: certified.certificate.clone(),
         epoch: Epoch(0),
@@ -167,7 +168,7 @@ fn restarts() -> Vec<Input> {
         valid_until: TimeMs(u64::MAX),
     };
     let signatures = vec![order.sign(&operator())];
-    let signed = SignedRestart { order, signatures };
+    let signed = SignedRestart { command: order, signatures };
     let json = |text: String, kind: u8| [&[kind], text.as_bytes()].concat();
     let text = serde_json::to_string(&signed).expect("it can be written");
     let word = serde_json::to_string(&said(1)).expect("it can be written");
@@ -238,7 +239,7 @@ fn messages() -> Vec<Input> {
         deputy: Some(NodeId(2)),
         from: TimeUs(1),
         until: TimeUs(2),
-        after: Fencing { term: 1, index: 2 },
+        after: FencingToken { term: 1, index: 2 },
     };
     let notice = sectors::ControlNotice::Batch { sector: SectorId(1), batch: batch.clone() };
     let coordinator = sectors::Coordinator { term: 4, node: NodeId(1) };
@@ -272,7 +273,7 @@ fn texts() -> Vec<Input> {
     let escrow = Hash([1; 32]);
     let plan = r#"{"strategy":"hold","at_us":5,"sector":1,"classes":["A"],"capabilities":["compute"],"agents":[1,2],"sample":2}"#;
     let point = r#"{"zone":"DE","carbonIntensity":390.5,"datetime":"2026-11-28T20:00:00.000Z","isEstimated":true}"#;
-    // Magic, number of entries, lines, refused, and one authority.
+    // Layout: magic bytes, entry count, line count, rejected count, and the totals of one power grid.
     let mut output = b"MCA1".to_vec();
     output.extend_from_slice(&1_u32.to_le_bytes());
     for word in [9, 1, u64::from_be_bytes(*b"CISO\0\0\0\0"), 4, 0, 400, 90, 110] {

@@ -1,14 +1,14 @@
-//! Bodies that the HTTP API takes.
+//! Fuzz target for HTTP API request bodies.
 
 use mesh30k_api::events::PlanRequest;
 use mesh30k_api::tasks::DispatchRequest;
 use mesh30k_api::transactions::{BatchBody, HexBody};
-use mesh30k_core::event::SignedEvent;
+use mesh30k_arrival_core::event::SignedEvent;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction};
 
 use crate::strict::{choose, stable_json, strict};
 
-/// A body of one of the four kinds; what it carries in hexadecimal is read as well.
+/// Decodes one of four kinds of request body, including any hex-encoded payload.
 pub fn api_body(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 4) else { return };
     match kind {

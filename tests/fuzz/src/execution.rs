@@ -1,19 +1,21 @@
-//! Output of the carbon module; and, for the source of the task lane's messages, the neighbours it names.
+//! Fuzz target for the output of the WebAssembly module that aggregates carbon data.
+//!
+//! This file also includes two sandbox modules with `#[path]`. The task message definitions depend on them.
 
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../node/execution/src/aggregate.rs"]
+#[path = "../../../node/tasks/sandbox/src/aggregate.rs"]
 mod aggregate;
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../node/execution/src/error.rs"]
+#[path = "../../../node/tasks/sandbox/src/error.rs"]
 mod error;
 
 use aggregate::CarbonAggregate;
 pub use error::ExecutionError;
 
-/// Named in documentation there.
+/// Stub type. It exists only so that a doc link in the included source resolves.
 pub struct Limits;
 
-/// Two outputs of the carbon module: merging them in either order gives the same.
+/// Decodes two outputs of the carbon module and checks that merging is commutative.
 pub fn task_output(bytes: &[u8]) {
     let half = bytes.len() / 2;
     let (first, second) = (bytes.get(..half).unwrap_or_default(), bytes.get(half..).unwrap_or_default());

@@ -1,6 +1,10 @@
-//! What operators hand to a node as files: genesis, exports, archives, restart orders.
+//! Fuzz targets for files that operators supply: genesis, state exports, archives and restart commands.
 
-use mesh30k_chain::{FinalBlock, History, LedgerStore, Restartable, SignedRestart, SignedStatement, StoredBlock};
+use std::sync::{Arc, LazyLock};
+
+use mesh30k_chain_core::{
+    FinalBlock, History, LedgerStore, RestartContext, SignedRestart, SignedStatement, StoredBlock,
+};
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::codec::{decode, encode};
@@ -9,20 +13,20 @@ use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::invariants;
 use mesh30k_ledger::state::{ChangeSet, MemoryState};
 use mesh30k_ledger::types::{Epoch, Round};
-use std::sync::{Arc, LazyLock};
 
 use crate::strict::{choose, stable_json, strict, through_json};
 use crate::world::CERTIFIED;
 
-/// More than any of them here.
+/// A size limit larger than any input used here.
 const MAX_BYTES: usize = 1 << 20;
 
-/// A genesis: it is one chain only, and what it begins with adds up.
+/// Decodes a genesis and checks that its hash is stable and its initial state satisfies the invariants.
 pub fn genesis(bytes: &[u8]) {
     let Some(genesis) = stable_json::<Genesis>(bytes) else { return };
     through_json(&genesis);
     let written = encode(&genesis);
-    // Lists that people order as they like are sorted by reading; what cannot be written canonically has to be refused below.
+    // Decoding sorts the unordered lists. If the genesis has no canonical encoding, `initial_changes` below must reject
+    // it.
     if let Ok(back) = decode::<Genesis>(&written, MAX_BYTES) {
         assert_eq!(back.hash(), genesis.hash());
     }
@@ -33,14 +37,15 @@ pub fn genesis(bytes: &[u8]) {
     }
 }
 
-/// An export. Whatever records it has, its first line can be made to name their root; then what was read is written and read again.
+/// Imports a state export and checks that the state survives another export and import. A wrong state root in the
+/// header is corrected first.
 pub fn exported(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let changes = match import(text.lines()) {
         Ok(changes) => changes,
         Err(ImportError::Root { found, expected }) => {
             let (head, rest) = text.split_once('\n').unwrap_or((text, ""));
-            // Digits are read in either case. Where they are written as escapes, nothing is learned.
+            // Hex digits may be upper or lower case. Skip the input if its root contains JSON escapes.
             let (head, expected) = (head.to_ascii_lowercase(), expected.to_string());
             if !head.contains(&expected) {
                 return;
@@ -57,7 +62,7 @@ pub fn exported(bytes: &[u8]) {
     assert!(again.is_none_or(|again| again == changes), "an export of what was imported is another state");
 }
 
-/// The lines of a state; none if it is too damaged to be written.
+/// Exports a state. Returns `None` if it is too corrupt to export.
 fn written(changes: &ChangeSet) -> Option<Vec<String>> {
     let mut state = MemoryState::new();
     state.apply(changes.clone());
@@ -66,7 +71,7 @@ fn written(changes: &ChangeSet) -> Option<Vec<String>> {
     Some(lines)
 }
 
-/// The lines of the ledger of a node that came to be when the last block did.
+/// A valid archive that contains only the latest block and its state.
 pub static ARCHIVE: LazyLock<Vec<String>> = LazyLock::new(|| {
     let (store, certified) = (memory(), &*CERTIFIED);
     let state = certified.world.state.entries().map(|(key, value)| (key.to_vec(), Some(value.to_vec()))).collect();
@@ -90,8 +95,11 @@ fn memory() -> LedgerStore {
     LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()))
 }
 
-/// The first lines of an archive, before the others of a genuine one, read by a node that has only its genesis: only the certified ledger
-/// is taken, and it is the file that was read that is written of it; of what is refused, nothing stays.
+/// Replaces the first lines of a valid archive with the input, and imports the result into a node that has only its
+/// genesis.
+///
+/// The import may succeed only if it yields the certified ledger. Exporting that ledger must reproduce the file. A
+/// failed import must leave no data behind.
 pub fn archive(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let given = text.split('\n').count();
@@ -102,13 +110,14 @@ pub fn archive(bytes: &[u8]) {
     let height = CERTIFIED.block.header.height;
     let Ok(tip) = store.read_archive(&CERTIFIED.world.genesis, lines.iter().map(Ok)) else {
         assert!(store.block(height).expect("memory does not fail").is_none(), "a refused archive left a block");
-        assert!(!store.take_back_import().expect("memory does not fail"), "a refused archive was not taken back");
+        assert!(!store.roll_back_import().expect("memory does not fail"), "a refused archive was not taken back");
         return;
     };
     assert_eq!(tip.block, CERTIFIED.block.id());
     let root = mesh30k_ledger::query::tip(&store).expect("state can be read").state_root;
     assert_eq!(root, CERTIFIED.execution.commitment.state_root);
-    // Without its block, a state proves itself to nobody else.
+    // Export again only if the block was imported. An archive must contain the block, because importers verify the
+    // state against it.
     if store.block(height).expect("memory does not fail").is_some() {
         let mut again = Vec::new();
         store.archive(History::Kept, |line| again.push(line)).expect("it was just read");
@@ -116,7 +125,8 @@ pub fn archive(bytes: &[u8]) {
     }
 }
 
-/// A restart order or a validator's last word, as JSON (as they come) or in canonical bytes (as they are signed).
+/// Decodes a restart command or a validator's signed restart statement. The input is either JSON (the file format) or
+/// the canonical bytes that are signed.
 pub fn restart(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 4) else { return };
     let order = match kind {
@@ -128,7 +138,7 @@ pub fn restart(bytes: &[u8]) {
     let Some(order) = order else { return };
     through_json(&order);
     let world = &CERTIFIED.world;
-    let node = Restartable {
+    let node = RestartContext {
         context: &world.context,
         tip: FinalTip::of(&CERTIFIED.block.header, &CERTIFIED.certificate),
         validators: &world.genesis.validators,
@@ -140,8 +150,8 @@ pub fn restart(bytes: &[u8]) {
     };
     if order.check(&node).is_ok() {
         assert!(!order.signatures.is_empty(), "no operator signed");
-        assert_eq!(order.order.base.block, CERTIFIED.block.id());
-        assert_eq!(order.order.round, Round(1));
+        assert_eq!(order.command.base.block, CERTIFIED.block.id());
+        assert_eq!(order.command.round, Round(1));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Documents of a grid's carbon intensity, as a stranger's server sends them.
+//! Fuzz target for carbon intensity documents from an untrusted server.
 
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../../node/grid/src/error.rs"]
@@ -13,7 +13,7 @@ mod instant;
 use mesh30k_ledger::operation::MAX_INTENSITY_MG_PER_KWH;
 use mesh30k_ledger::types::TimeMs;
 
-/// A document: a figure that is taken is one a grid can have, and not of the future.
+/// Parses a document. An accepted reading must have a plausible intensity and must not be dated in the future.
 pub fn grid_document(bytes: &[u8]) {
     let now = TimeMs(1_796_000_000_000);
     let Ok(reading) = format::read_document(bytes, "DE", now) else { return };

@@ -1,3 +1,3 @@
-//! For the source of Raft's frames, which names its neighbours.
+//! Re-exports types for the Raft frame decoder, which is included with `#[path]`.
 
 pub use mesh30k_consensus::group::{MemberId, StoreId};

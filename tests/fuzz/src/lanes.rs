@@ -1,4 +1,5 @@
-//! The bytes of a lane between nodes; and, for the sources of their messages, the bounds of two lanes.
+//! Fuzz target for lane framing. It also defines two size limits for the message decoders, which are included with
+//! `#[path]`.
 
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../../p2p/src/lane/frame.rs"]
@@ -7,23 +8,25 @@ mod frame;
 use bytes::Bytes;
 use frame::{Decoder, Encoder, Frame, FrameError, Kind};
 
-/// The task lane.
+/// The body size limit of the task lane.
 pub const TASK: Bound = Bound(1 << 20);
-/// The lane of blocks and snapshots.
+/// The body size limit of the sync lane, which carries blocks and snapshots.
 pub const SYNC: Bound = Bound(5 << 20);
 
-/// A lane, as far as its messages ask for it.
+/// Stub for a lane. It provides only the size limit.
 pub struct Bound(usize);
 
 impl Bound {
-    /// As the lane itself has it.
+    /// Returns the maximum body size, like the real lane.
     pub const fn max_body_bytes(&self) -> usize {
         self.0
     }
 }
 
-/// A stream: two bytes choose the largest body and how the rest is cut. However it is cut, the same frames come out and the same
-/// error ends them, and the frames write themselves as the bytes they came from.
+/// Decodes a stream of frames. The first two bytes select the maximum body size and the chunk size.
+///
+/// The frames and the final error must not depend on the chunk size, and re-encoding the frames must reproduce the
+/// input.
 pub fn lane_frame(bytes: &[u8]) {
     let Some((&[limit, step], stream)) = bytes.split_first_chunk::<2>() else { return };
     let max = usize::from(limit) * 64;
@@ -61,7 +64,7 @@ fn read(stream: &[u8], max: usize, step: usize) -> (Vec<Frame>, Option<FrameErro
     (frames, None)
 }
 
-/// A stream of some frames, for the corpus.
+/// Returns a stream of sample frames for the seed corpus.
 pub fn sample() -> Vec<u8> {
     let mut encoder = Encoder::default();
     let frames = [

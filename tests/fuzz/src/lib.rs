@@ -1,17 +1,25 @@
-//! What each fuzz target asks of a decoder, beyond that it does not panic: what is read writes itself as the same bytes, everything
-//! else is refused, and nothing that was not signed or certified passes for it.
+//! Fuzz targets for the decoders that handle untrusted input.
 //!
-//! Decoders that are private to heavy crates are taken by their source file, so that neither libp2p nor RocksDB is built here and no
-//! crate has to open a door (ADR 0026).
+//! Besides not panicking, each decoder must satisfy these properties:
+//!
+//! - Only canonical input is accepted: a decoded value re-encodes to the same bytes.
+//! - Forged signatures and certificates never verify.
+//!
+//! Each binary in `src/bin` calls one function of this crate. Signatures and certificates are checked against the fixed
+//! chain in [`world`].
+//!
+//! Decoders that are private to large crates are included with `#[path]`. This avoids building libp2p and RocksDB here,
+//! and no crate has to make its internals public (ADR 0026).
 
+#[allow(clippy::new_without_default)]
 #[path = "../../../ledger/tests/it/common/mod.rs"]
 pub mod common;
 #[path = "../../../ledger/tests/it/bad_input/scene.rs"]
 pub mod scene;
 
-// The names by which those files know their neighbours.
-extern crate self as mesh30k_execution;
+// The included source files import these crates, so alias them to this crate.
 extern crate self as mesh30k_runtime;
+extern crate self as mesh30k_sandbox;
 pub use execution::ExecutionError;
 
 pub mod api;
@@ -27,5 +35,6 @@ pub mod raft;
 pub mod sign_log;
 pub mod snapshot;
 pub mod strict;
+pub mod targets;
 pub mod wire;
 pub mod world;

@@ -1,4 +1,4 @@
-//! Blocks, transactions, votes, certificates, receipts, evidence.
+//! Fuzz targets for blocks, transactions, votes, certificates, receipts and evidence.
 
 use mesh30k_consensus::finality::Evidence;
 use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES};
@@ -13,10 +13,10 @@ use mesh30k_ledger::transaction::{Digests, MAX_TRANSACTION_BYTES, SignedTransact
 use crate::strict::{strict, through_json};
 use crate::world::CERTIFIED;
 
-/// More than any vote or certificate has.
+/// A size limit larger than any vote or certificate.
 const SMALL_BYTES: usize = 64 * 1_024;
 
-/// A block, alone and against a chain: what is carried out keeps every invariant.
+/// Decodes a block and executes it. If execution succeeds, all invariants must still hold.
 pub fn block(bytes: &[u8]) {
     strict::<Header>(bytes, SMALL_BYTES);
     let Some(block) = strict::<Block>(bytes, MAX_BLOCK_BYTES) else { return };
@@ -31,7 +31,7 @@ pub fn block(bytes: &[u8]) {
     }
 }
 
-/// A transaction, alone and at the door of a chain.
+/// Decodes a transaction and runs the mempool admission check. An accepted transaction must have valid signatures.
 pub fn transaction(bytes: &[u8]) {
     let Some(signed) = strict::<SignedTransaction>(bytes, MAX_TRANSACTION_BYTES) else {
         assert!(SignedTransaction::from_bytes(bytes).is_err());
@@ -44,14 +44,14 @@ pub fn transaction(bytes: &[u8]) {
     let verdict = check(&world.state, world.now().plus_ms(1), &signed, &Zip215).expect("state can be read");
     if verdict.is_ok() {
         let message = signed.tx.signing_hash();
-        assert!(!signed.signatures.is_empty(), "nobody signed");
+        assert!(!signed.signatures.is_empty(), "no signatures");
         for one in signed.signatures.iter().chain(&signed.sponsor_signatures) {
             assert!(verify(&one.key, message.as_bytes(), &one.signature));
         }
     }
 }
 
-/// The parts of the digests are what each has by itself.
+/// Asserts that `digests` returns the same values as computing each digest separately.
 fn digests_agree(signed: &SignedTransaction) {
     let Digests { bytes, id, message, leaf } = signed.digests();
     let alone = (signed.to_bytes().len(), signed.id(), signed.tx.signing_hash(), signed.leaf());
@@ -59,7 +59,7 @@ fn digests_agree(signed: &SignedTransaction) {
     assert!(signed.tx.weight() > 0);
 }
 
-/// A vote.
+/// Decodes a vote. Its signature may verify only if it is one of the test chain's votes.
 pub fn vote(bytes: &[u8]) {
     if let Some(vote) = strict::<Vote>(bytes, SMALL_BYTES) {
         through_json(&vote);
@@ -69,12 +69,12 @@ pub fn vote(bytes: &[u8]) {
     let (genesis, certified) = (&CERTIFIED.world.genesis, &CERTIFIED.certificate);
     for seat in &genesis.validators.0 {
         if signed.is_signed_by(&seat.key) {
-            assert_eq!(signed.vote, certified.vote_of(seat.node), "a vote that nobody gave");
+            assert_eq!(signed.vote, certified.vote_of(seat.node), "a vote that no validator cast");
         }
     }
 }
 
-/// A certificate: the only one that holds is of the certified block.
+/// Decodes a certificate. Only a certificate for the certified block may verify.
 pub fn certificate(bytes: &[u8]) {
     let Some(certificate) = strict::<Certificate>(bytes, SMALL_BYTES) else { return };
     through_json(&certificate);
@@ -85,7 +85,7 @@ pub fn certificate(bytes: &[u8]) {
     }
 }
 
-/// A receipt: the only ones that hold are of the two payments.
+/// Decodes a receipt. It may verify only if it belongs to one of the test chain's two payments.
 pub fn receipt(bytes: &[u8]) {
     strict::<Outcome>(bytes, bytes.len());
     let Some(receipt) = strict::<Receipt>(bytes, bytes.len()) else { return };
@@ -99,13 +99,13 @@ pub fn receipt(bytes: &[u8]) {
     }
 }
 
-/// Evidence: what holds speaks only against validators.
+/// Decodes evidence. Valid evidence may accuse only validators.
 pub fn evidence(bytes: &[u8]) {
     let Ok(evidence) = Evidence::decode(bytes) else { return };
     assert_eq!(evidence.encode(), bytes);
     let _ = evidence.height();
     let (set, context) = (&CERTIFIED.world.genesis.validators, &CERTIFIED.world.context);
     if let Ok(finding) = evidence.verify(set, context) {
-        assert!(finding.culprits.iter().all(|node| set.get(*node).is_some()), "a stranger is accused");
+        assert!(finding.culprits.iter().all(|node| set.get(*node).is_some()), "a non-validator is accused");
     }
 }

@@ -1,4 +1,4 @@
-//! Operations carried out: the decoders' neighbour, for what was read is what is run.
+//! Fuzz target for executing ledger operations. The ledger must handle any operation that decodes.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::decode;
@@ -9,24 +9,24 @@ use std::sync::LazyLock;
 use crate::common::{alice, bob, key, operator};
 use crate::scene::{Scene, scene};
 
-/// Who may sign.
+/// The number of accounts that can sign.
 const SIGNERS: u8 = 7;
-/// Blocks of one input.
+/// The maximum number of blocks per input.
 const BLOCKS_MAX: usize = 6;
 
 static SCENE: LazyLock<Scene> = LazyLock::new(scene);
 
-/// One block of one transaction.
+/// A block with one transaction.
 #[derive(Debug, Clone, BorshSerialize, BorshDeserialize)]
 pub struct Step {
     pub signer: u8,
-    /// Block time that passes before.
+    /// The time since the previous block, in milliseconds.
     pub after_ms: u32,
     pub op: Operation,
 }
 
-/// The steps of an input, carried out one after the other on a chain where one of every kind would be: each is carried out or
-/// refused whole, and no invariant breaks.
+/// Executes the input's steps in order. The ledger is prepared so that every kind of operation can succeed. Each step
+/// must be executed or rejected atomically and must preserve the invariants.
 pub fn operations(bytes: &[u8]) {
     let Ok(steps) = decode::<Vec<Step>>(bytes, 1 << 16) else { return };
     let mut world = crate::common::World {

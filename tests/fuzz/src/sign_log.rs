@@ -1,4 +1,4 @@
-//! The file of a sign-log.
+//! Fuzz target for the sign log file, which prevents double signing.
 
 use mesh30k_consensus::finality::sign_file::{MemorySignFile, SignFile as _};
 use mesh30k_consensus::finality::{SignLog, SignLogError, SignLogExpectation, VoteKey};
@@ -11,7 +11,8 @@ use crate::strict::choose;
 const RECORD_BYTES: usize = 128;
 const BODY_BYTES: usize = 96;
 
-/// The bytes as they are, or as bodies that are sealed here with the right checksums, without which no fuzzer gets past the first.
+/// Opens a sign log. The input is either a raw file or a list of record bodies. For bodies, this function adds valid
+/// checksums, because a fuzzer cannot guess them.
 pub fn sign_log(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 2) else { return };
     let file = if kind == 0 { bytes.to_vec() } else { seal(bytes) };
@@ -27,7 +28,7 @@ pub fn sign_log(bytes: &[u8]) {
         assert_eq!(kept, file, "a refused file was changed");
         return;
     };
-    // At most a torn last record was cut off; what is left opens again and knows the same.
+    // Opening the log may truncate a torn last record, but nothing else. Reopening it must give the same state.
     assert!(
         file.starts_with(&kept) && kept.len().is_multiple_of(RECORD_BYTES) && file.len() - kept.len() <= RECORD_BYTES
     );
@@ -40,7 +41,7 @@ pub fn sign_log(bytes: &[u8]) {
     votes_once(&mut log);
 }
 
-/// Below its last vote a log signs nothing, at it only the same, and above it each only once.
+/// Asserts that the log prevents double signing, both at its last position and at a higher one.
 fn votes_once(log: &mut SignLog<MemorySignFile>) {
     let last = log.last(Phase::First);
     if let Some(last) = last {
@@ -59,7 +60,8 @@ fn votes_once(log: &mut SignLog<MemorySignFile>) {
     }
 }
 
-/// The format as its documentation says: bodies of 96 bytes, each with the checksum over the one before and itself.
+/// Builds a file in the documented format. Each 96-byte body is followed by a chained checksum, which covers the
+/// previous checksum and the body.
 pub fn seal(bodies: &[u8]) -> Vec<u8> {
     let (mut file, mut chain) = (Vec::new(), [0; 32]);
     for body in bodies.chunks(BODY_BYTES) {
@@ -74,7 +76,8 @@ pub fn seal(bodies: &[u8]) -> Vec<u8> {
     file
 }
 
-/// The highest vote of a phase, read by a second reader: magic 8, kind 1, phase 1, epoch 4, round 4, height 8.
+/// Returns the highest vote of a phase, using an independent parser. Field sizes in bytes: magic 8, kind 1, phase 1,
+/// epoch 4, round 4, height 8.
 fn highest(file: &[u8], phase: Phase) -> Option<VoteKey> {
     let wanted = if phase == Phase::First { 1 } else { 2 };
     let number = |bytes: &[u8]| bytes.iter().rev().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte));

@@ -1,4 +1,4 @@
-//! Tables of contents of snapshots, and their chunks.
+//! Fuzz targets for snapshot manifests and chunks.
 
 use mesh30k_consensus::finality::snapshot::{
     Assembler, ChunkInfo, MAX_CHUNK_BYTES, MAX_MANIFEST_BYTES, Manifest, Pair,
@@ -10,7 +10,8 @@ use mesh30k_ledger::types::{Hash, Height};
 use crate::strict::strict;
 use crate::world::CERTIFIED;
 
-/// The genuine manifest, over these chunks: the list is the sender's word, no certificate covers it.
+/// Returns a valid manifest with these chunks. The certificate does not cover the chunk list, so the sender controls
+/// it.
 pub fn genuine(chunks: Vec<ChunkInfo>) -> Manifest {
     Manifest {
         chain: CERTIFIED.world.context.chain,
@@ -23,12 +24,12 @@ pub fn genuine(chunks: Vec<ChunkInfo>) -> Manifest {
     }
 }
 
-/// The line of a chunk in a manifest.
+/// Returns the manifest entry for a chunk.
 pub fn info(bytes: &[u8]) -> ChunkInfo {
     ChunkInfo { hash: Hash(*blake3::hash(bytes).as_bytes()), bytes: u32::try_from(bytes.len()).expect("it is small") }
 }
 
-/// A manifest: whichever holds is of the certified block.
+/// Decodes a manifest. Only a manifest for the certified block may verify.
 pub fn manifest(bytes: &[u8]) {
     let Some(manifest) = strict::<Manifest>(bytes, MAX_MANIFEST_BYTES) else {
         assert!(Manifest::decode(bytes).is_err());
@@ -43,8 +44,9 @@ pub fn manifest(bytes: &[u8]) {
     }
 }
 
-/// A chunk whose line in the manifest is right: its pairs are in order and are exactly its bytes, or it stays missing. What it holds
-/// is put together as far as it goes.
+/// Passes a chunk to the assembler, with a matching manifest entry. If the chunk is accepted, it must be sorted and
+/// canonically encoded, and the state is restored from it. If it is rejected, the assembler must still report it as
+/// missing.
 pub fn chunk(bytes: &[u8]) {
     if bytes.len() > MAX_CHUNK_BYTES {
         return;

@@ -1,4 +1,4 @@
-//! What is asked of every strict decoder.
+//! Properties shared by all strict decoders.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{decode, encode};
@@ -6,7 +6,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
-/// Reads bytes as a `T`. What is read writes itself as exactly these bytes; one byte less, one more or a lower limit is refused.
+/// Decodes a `T` and checks that it re-encodes to the same bytes. Decoding must fail if the input is truncated, has a
+/// trailing byte or exceeds the size limit.
 pub fn strict<T: BorshSerialize + BorshDeserialize + PartialEq + Debug>(bytes: &[u8], max: usize) -> Option<T> {
     let value: T = decode(bytes, max).ok()?;
     assert_eq!(encode(&value), bytes, "read and written again: {value:?}");
@@ -19,13 +20,13 @@ pub fn strict<T: BorshSerialize + BorshDeserialize + PartialEq + Debug>(bytes: &
     Some(value)
 }
 
-/// A value that also travels as JSON comes back the same.
+/// Asserts that a value survives a JSON round trip.
 pub fn through_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
     let text = serde_json::to_string(value).expect("it can be written");
     assert_eq!(&serde_json::from_str::<T>(&text).expect("what was written can be read"), value);
 }
 
-/// A JSON text that is taken is the same when it is written and read again.
+/// Parses JSON and asserts that the value is stable under another round trip.
 pub fn stable_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let value: T = serde_json::from_slice(bytes).ok()?;
     let text = serde_json::to_vec(&value).expect("it can be written");
@@ -34,7 +35,7 @@ pub fn stable_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     Some(value)
 }
 
-/// The first byte chooses one of `kinds`, the rest is for it.
+/// Splits the input into a selector and the remaining bytes. The selector is the first byte modulo `kinds`.
 pub fn choose(bytes: &[u8], kinds: u8) -> Option<(u8, &[u8])> {
     let (first, rest) = bytes.split_first()?;
     Some((first % kinds, rest))

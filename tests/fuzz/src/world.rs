@@ -1,4 +1,5 @@
-//! The chain that inputs are held against: two blocks, of which the second is certified and has two payments in it.
+//! The fixed test chain, against which inputs are verified. It has two blocks. The second is certified and contains two
+//! payments.
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::Execution;
@@ -11,19 +12,19 @@ use std::sync::LazyLock;
 
 use crate::common::{World, alice, bob, id_of, operator, tasks};
 
-/// A chain, its last block and the proof that it is final.
+/// A chain, its latest block and that block's certificate.
 pub struct Certified {
-    /// After the block.
+    /// The state after the block.
     pub world: World,
-    /// The last one.
+    /// The latest block.
     pub block: Block,
-    /// What carrying it out gave.
+    /// The result of executing the block.
     pub execution: Execution,
-    /// By three of four.
+    /// The certificate, signed by three of the four validators.
     pub certificate: Certificate,
 }
 
-/// Always the same chain: keys, times and hashes are fixed.
+/// The chain shared by all targets. Its keys, times and hashes are fixed.
 pub static CERTIFIED: LazyLock<Certified> = LazyLock::new(|| {
     let mut world = tasks::mesh(World::new());
     let pay = |from, to| {
@@ -37,13 +38,13 @@ pub static CERTIFIED: LazyLock<Certified> = LazyLock::new(|| {
 });
 
 impl Certified {
-    /// The receipt of one of the two payments.
+    /// Returns the receipt of one of the two payments.
     pub fn receipt(&self, index: usize) -> Receipt {
         let finality = FinalityProof {
             header: self.block.header,
             commitment: self.execution.commitment,
             certificate: self.certificate.clone(),
-            handovers: Vec::new(),
+            validator_set_changes: Vec::new(),
         };
         Receipt::build(&self.block, &self.execution, finality, index).expect("there is such a payment")
     }

@@ -1,10 +1,10 @@
-//! What `netns/run.sh` can't do in a shell: lay a network out over several addresses, pay, wait.
+//! Helper for `netns/run.sh`: generates a network that spans several addresses, sends payments and waits for nodes.
 //!
 //! ```text
-//! netns-helper layout DIR                       keys, genesis and configurations of the nodes in DIR
-//! netns-helper level URL HEIGHT SECONDS         waits until a node is ready and has that final block; prints its id
-//! netns-helper height URL                       prints a node's final height
-//! netns-helper pay URL BLOCKS SECONDS           pays until so many more blocks are final; prints the height
+//! netns-helper layout DIR                 write the nodes' keys, genesis and configurations to DIR
+//! netns-helper level URL HEIGHT SECONDS   wait until a node is ready and has that final block; print its id
+//! netns-helper height URL                 print a node's final height
+//! netns-helper pay URL BLOCKS SECONDS     send payments until BLOCKS more blocks are final; print the height
 //! ```
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a fixture that fails is a failed test")]
 
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::status::Status;
+use mesh30k_client::ApiClient;
+use mesh30k_client::wallet::Wallet;
 use mesh30k_config::datadir::DataDir;
 use mesh30k_config::{Value, compose};
 use mesh30k_keys::identity::NodeIdentity;
@@ -22,28 +24,25 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{Hash, Height, TimeMs, Uftns};
-
-use mesh30k_api::client::ApiClient;
-use mesh30k_api::client::wallet::Wallet;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_testnet::genesis::{self, Founder, Person};
 use mesh30k_testnet::size::Size;
 use mesh30k_tests::chain::block_id;
 use mesh30k_tests::wait::{Stopwatch, wait_until};
 
-/// Nodes 1 to 3 are in the genesis and vote; node 4 comes later.
+/// Nodes 1 to 3 are genesis validators. Node 4 joins later.
 const NODES: u8 = 4;
 const VALIDATORS: u8 = 3;
-/// Agents of each node.
+/// The number of agents per node.
 const AGENTS: u32 = 5;
-/// Ports are the same everywhere: every node has a network namespace to itself.
+/// All nodes use the same ports, because each has its own network namespace.
 const P2P_PORT: u16 = 7_401;
 const API: &str = "127.0.0.1:7400";
-/// Seeds of people's keys; this network ends with the test.
+/// Fixed key seeds. They are safe because the network exists only during the test.
 const OPERATOR_SEED: [u8; 32] = [101; 32];
 const PAYER_SEED: [u8; 32] = [102; 32];
 const PAID_SEED: [u8; 32] = [103; 32];
-/// How long one payment may take.
+/// The timeout for one payment.
 const PAYMENT_MAX: Duration = Duration::from_secs(20);
 
 fn main() -> Result<()> {
@@ -61,7 +60,7 @@ fn main() -> Result<()> {
     }
 }
 
-/// A node with what the genesis must know of it.
+/// A node's identity, as needed for the genesis.
 struct Draft {
     number: u8,
     identity: NodeIdentity,
@@ -88,7 +87,7 @@ fn draft(dir: &Path, number: u8) -> Result<Draft> {
     Ok(Draft { number, identity, store_id: Hash(opened.store_id()) })
 }
 
-/// The genesis names no address of anybody: who is where, nodes must find out.
+/// Returns a genesis entry without addresses, so that the test covers peer discovery.
 fn founder(draft: &Draft) -> Result<Founder> {
     let transport = draft.identity.transport()?.public().try_into_ed25519()?;
     let account = draft.identity.account().public();
@@ -120,7 +119,7 @@ fn configure(dir: &Path, draft: &Draft, bootstrap: &str) -> Result<()> {
     Ok(fs::write(home.join("config.toml"), compose(&settings)?)?)
 }
 
-/// The address that `run.sh` gives to the node's namespace.
+/// Returns the node's multiaddress. `run.sh` assigns this IP address to the node's network namespace.
 fn address(number: u8) -> String {
     format!("/ip4/10.30.0.{number}/tcp/{P2P_PORT}")
 }
@@ -135,7 +134,7 @@ fn level(url: &str, height: Height, within: Duration) -> Result<()> {
         let (at, peers, missing) = (status.final_height, status.peers, status.not_ready);
         Err(format!("it is at block {at}, has {peers} peers, not ready: {missing:?}"))
     });
-    // A node that began with a snapshot has no block that is older.
+    // A node that started from a snapshot has no older blocks.
     println!("{}", block_id(&client, height).map_or_else(|_| "none".to_owned(), |id| id.to_string()));
     Ok(())
 }
@@ -150,7 +149,7 @@ fn pay(url: &str, blocks: u64, within: Duration) -> Result<()> {
         if begin.elapsed() > within {
             bail!("block {} after {} s, {goal} was wanted", height()?, within.as_secs());
         }
-        // One after the other: each is a block of its own.
+        // Send payments sequentially, so that each gets its own block.
         let transfer = Transfer { to, amount: Uftns(1), memo: String::new() };
         wallet.execute(Operation::Transfer(transfer), PAYMENT_MAX)?;
     }

@@ -1,4 +1,4 @@
-//! Five attached programs on three nodes in councils and events; one of them is the example of the book.
+//! Councils and events with five attached programs on three nodes. One program is the example from the documentation.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,22 +6,22 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use mesh30k_api::agents::AttachAnswer;
-use mesh30k_api::client::{ApiClient, ClientError, councils};
 use mesh30k_api::councils::{CouncilReport, CouncilRequest};
 use mesh30k_api::work::Job;
-use mesh30k_core::council::{Absence, MemberState, Transcript};
+use mesh30k_arrival_core::council::{Absence, MemberState, Transcript};
+use mesh30k_client::{ApiClient, ClientError, councils};
 use mesh30k_ledger::types::AgentId;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::{Value, json};
 
-const PAGE: &str = include_str!("../../../docs/operating/councils.md");
-/// A machine that stalls may spoil one event; it does not spoil all within so long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PAGE: &str = include_str!("../../../docs/guides/councils.md");
+/// Overall timeout for retrying an event. Retries are needed because a machine stall can make a single event fail.
+const TIMEOUT: Duration = Duration::from_secs(60);
 const WINDOW_US: i64 = 10_000;
 
-/// Killed when dropped.
+/// A Python process, killed when dropped.
 struct Python(Child);
 
 impl Drop for Python {
@@ -31,7 +31,7 @@ impl Drop for Python {
 }
 
 #[test]
-fn five_programs_answer_alone_and_are_revealed_together() {
+fn council_answers_are_revealed_simultaneously() {
     let mut mesh = TestMesh::start(3, 2, 6);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
@@ -47,22 +47,22 @@ fn five_programs_answer_alone_and_are_revealed_together() {
     }
     let said = programs.each_ref().map(|(_, program)| program.said()).concat();
     assert!(said.contains("before T"), "no attach ended with an event: {said}");
-    wait_until("the lamp is ready", PATIENCE, || lamp_line(&shell, "lamp is ready"));
+    wait_until("the lamp is ready", TIMEOUT, || lamp_line(&shell, "lamp is ready"));
 
     let calls = || fs::read_to_string(home.path().join("ada/calls")).unwrap().lines().count();
-    wait_until("an ordinary event", PATIENCE, || {
+    wait_until("an ordinary event", TIMEOUT, || {
         let answer = shell.run(&["event", "cascade"]);
         if answer.code == Some(0) { Ok(()) } else { Err(format!("{answer:?}")) }
     });
     assert!(calls() <= 2, "{} calls: its trials called it, and a probe or an ordinary event too", calls());
 
     let report = revealed_together(&shell);
-    a_changed_transcript_is_refused(&shell, &mesh.api(third), report.transcript);
+    modified_transcript_is_rejected(&shell, &mesh.api(third), report.transcript);
     let [lamp, dan] =
         ["lamp", "dan"].map(|name| report.members.iter().find(|member| member.name == name).unwrap().agent);
-    an_effect_happens_at_t(&shell, lamp);
-    strangers_ask_nobody(&shell, &mesh, lamp);
-    a_liar_is_not_called(&mesh, third, dan);
+    effect_happens_at_t(&shell, lamp);
+    unauthorised_councils_are_refused(&shell, &mesh, lamp);
+    quarantined_agent_is_not_called(&mesh, third, dan);
     faults_are_named(&mut mesh, &shell, first, third, dan);
 }
 
@@ -74,7 +74,7 @@ fn attach(home: &Path, node: &ApiClient, name: &str, answer: &str) -> Background
 }
 
 fn lamp(shell: &Shell, node: &ApiClient) -> Python {
-    fs::write(shell.home().join("mesh30k.py"), shell.does("agent sdk")).unwrap();
+    fs::write(shell.home().join("mesh30k.py"), shell.run_ok("agent sdk")).unwrap();
     let example = PAGE.split("```").find_map(|block| block.strip_prefix("python")).unwrap();
     fs::write(shell.home().join("lamp.py"), example).unwrap();
     let mut python = Command::new("python3");
@@ -82,7 +82,8 @@ fn lamp(shell: &Shell, node: &ApiClient) -> Python {
     Python(python.stdout(File::create(shell.home().join("lamp.out")).unwrap()).spawn().unwrap())
 }
 
-/// The rest of the lamp's line that begins so; else all it printed.
+/// Searches the example program's output for a line that starts with `begin`, and returns the rest of that line. If
+/// there is none, the error is the full output.
 fn lamp_line(shell: &Shell, begin: &str) -> Result<String, String> {
     let printed = fs::read_to_string(shell.home().join("lamp.out")).unwrap();
     let rest = printed.lines().find_map(|line| line.strip_prefix(begin)).map(str::to_owned);
@@ -95,7 +96,7 @@ fn council(shell: &Shell, question: &str) -> Result<CouncilReport, String> {
 }
 
 fn revealed_together(shell: &Shell) -> CouncilReport {
-    let report = wait_until("five answers within 10 ms of T", PATIENCE, || {
+    let report = wait_until("five answers within 10 ms of T", TIMEOUT, || {
         let report = council(shell, "Is 91 prime?")?;
         let revealed_us: Vec<i64> = report.members.iter().filter_map(|member| member.revealed_us).collect();
         println!("revealed {revealed_us:?} us after T");
@@ -108,7 +109,7 @@ fn revealed_together(shell: &Shell) -> CouncilReport {
     report
 }
 
-fn a_changed_transcript_is_refused(shell: &Shell, other_node: &ApiClient, mut transcript: Transcript) {
+fn modified_transcript_is_rejected(shell: &Shell, other_node: &ApiClient, mut transcript: Transcript) {
     let verify = |transcript: &Transcript| {
         fs::write(shell.home().join("council.json"), serde_json::to_string(transcript).unwrap()).unwrap();
         shell.run(&["event", "verify", "council.json", "--api", other_node.base()])
@@ -121,10 +122,11 @@ fn a_changed_transcript_is_refused(shell: &Shell, other_node: &ApiClient, mut tr
     assert!(changed.code == Some(4) && changed.stderr.contains("not the one it committed to"), "{changed:?}");
 }
 
-/// By the machine's clock, which the program reads itself. The report may come before the line does, so all tries are looked at.
-fn an_effect_happens_at_t(shell: &Shell, lamp: AgentId) {
+/// Checks that the program acts at the target time, according to its own reading of the system clock. Earlier attempts
+/// are rechecked too, because the program's output may arrive after the report.
+fn effect_happens_at_t(shell: &Shell, lamp: AgentId) {
     let mut targets_us: Vec<i64> = Vec::new();
-    wait_until("an effect within 10 ms of T", PATIENCE, || {
+    wait_until("an effect within 10 ms of T", TIMEOUT, || {
         let text = format!("green-{}", targets_us.len());
         let answer = shell.run(&["event", "broadcast", &text, "--agents", &lamp.to_string(), "--json"]);
         let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
@@ -138,13 +140,13 @@ fn an_effect_happens_at_t(shell: &Shell, lamp: AgentId) {
     });
 }
 
-fn strangers_ask_nobody(shell: &Shell, mesh: &TestMesh, lamp: AgentId) {
+fn unauthorised_councils_are_refused(shell: &Shell, mesh: &TestMesh, lamp: AgentId) {
     let by_alice = shell.run(&["event", "council", "Work for me", "--key", "alice"]);
-    assert!(by_alice.stderr.contains("no operator"), "{by_alice:?}");
+    assert!(by_alice.stderr.contains("not an operator"), "{by_alice:?}");
     let node = ApiClient::new(mesh.api(mesh.numbers()[1]).base());
     let request = CouncilRequest { question: "Work for me".to_owned(), ..CouncilRequest::default() };
     assert_eq!(refusal(node.post("/v1/councils/own", &request)), Some(401));
-    // An owner who names another's agent beside its own: that host does not heed the summons.
+    // A node's owner starts a council that includes an agent on another node. The other node must ignore the request.
     let agents = councils::plan(&node, &request).unwrap().agents.into_iter().chain([lamp]).collect();
     let begun = councils::convene_own(&node.as_owner().unwrap(), &CouncilRequest { agents, ..request }).unwrap();
     let members = councils::wait(&node, begun.council).unwrap().members;
@@ -155,23 +157,24 @@ fn refusal(answer: Result<Value, ClientError>) -> Option<u16> {
     if let Err(ClientError::Refused(problem)) = answer { Some(problem.status) } else { None }
 }
 
-fn a_liar_is_not_called(mesh: &TestMesh, host: u32, liar: AgentId) {
+fn quarantined_agent_is_not_called(mesh: &TestMesh, host: u32, liar: AgentId) {
     crate::conflicts::quarantine(mesh, host, liar);
     let request = CouncilRequest { question: "Who is left?".to_owned(), ..CouncilRequest::default() };
-    wait_until("its host calls all others", PATIENCE, || {
+    wait_until("its host calls all others", TIMEOUT, || {
         let agents = councils::plan(&mesh.api(host), &request).map_err(|error| error.to_string())?.agents;
         if agents.len() == 4 && !agents.contains(&liar) { Ok(()) } else { Err(format!("{agents:?}")) }
     });
 }
 
-/// A program that fails, one that answers twice, one in quarantine that is called by name, and a node that is killed between the answer and T.
+/// Checks that the report identifies four faults: a failing program, a double answer, an explicitly invited agent in
+/// quarantine, and a node that is killed after answering but before the target time.
 fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u32, liar: AgentId) {
-    let attached = shell.does(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
+    let attached = shell.run_ok(&format!("agent attach eve --manual --json --api {}", mesh.api(convener).base()));
     let attached: AttachAnswer = serde_json::from_str(&attached).unwrap();
     let eve = ApiClient::new(mesh.api(convener).base()).with_token(&attached.token);
     let request =
         CouncilRequest { question: "fail ada".to_owned(), in_us: Some(8_000_000), ..CouncilRequest::default() };
-    let agents = wait_until("five programs are free", PATIENCE, || {
+    let agents = wait_until("five programs are free", TIMEOUT, || {
         let agents = councils::plan(&eve, &request).map_err(|error| error.to_string())?.agents;
         if agents.len() == 5 { Ok([agents, vec![liar]].concat()) } else { Err(format!("{agents:?}")) }
     });
@@ -182,7 +185,7 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
     let say =
         |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
     assert_eq!([refusal(say("done", "first")), refusal(say("ready", "second"))], [None, Some(409)]);
-    let sealed = wait_until("the list is closed", PATIENCE, || {
+    let sealed = wait_until("the list is closed", TIMEOUT, || {
         let report: CouncilReport = eve.get(&format!("/v1/councils/{id}")).unwrap();
         if report.transcript.commitments.is_empty() { Err(format!("{:?}", report.members)) } else { Ok(report) }
     });

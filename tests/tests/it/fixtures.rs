@@ -1,4 +1,4 @@
-//! The judge of payments notices each kind of broken promise, and who waits says for what.
+//! Tests of the harness itself: the durability checker and `wait_until`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use mesh30k_api::blocks::BlockRow;
 use mesh30k_ledger::types::{AccountId, Hash, Height, NodeId, TimeMs};
 use mesh30k_tests::chain::Chain;
 use mesh30k_tests::history::{Acknowledged, History, Payment};
+use mesh30k_tests::speed::Attempt;
 use mesh30k_tests::wait::wait_until;
 
 const ALICE: AccountId = AccountId([1; 20]);
@@ -42,38 +43,38 @@ fn chain(blocks: &[&[u8]]) -> Chain {
     Chain { blocks: (1..).zip(blocks).map(row).collect() }
 }
 
-fn breaches(payments: &[Payment], blocks: &[&[u8]], alice: u64, bob: u64) -> Vec<String> {
+fn violations(payments: &[Payment], blocks: &[&[u8]], alice: u64, bob: u64) -> Vec<String> {
     let history = History { payments: payments.to_vec(), before: BTreeMap::from([(ALICE, 100), (BOB, 100)]) };
-    history.breaches(&chain(blocks), &BTreeMap::from([(ALICE, alice), (BOB, bob)]))
+    history.violations(&chain(blocks), &BTreeMap::from([(ALICE, alice), (BOB, bob)]))
 }
 
 #[test]
-fn kept_promises_are_no_breach() {
+fn consistent_history_has_no_violations() {
     let payments = [
         payment(1, Acknowledged::Final, Some(1)),
         payment(2, Acknowledged::Ordered, None),
         payment(3, Acknowledged::Nothing, None),
         payment(4, Acknowledged::Nothing, None),
     ];
-    assert_eq!(breaches(&payments, &[&[1], &[2, 4]], 82, 115), Vec::<String>::new());
+    assert_eq!(violations(&payments, &[&[1], &[2, 4]], 82, 115), Vec::<String>::new());
 }
 
 #[test]
-fn each_broken_promise_is_named() {
+fn each_violation_is_reported() {
     let lost = [payment(1, Acknowledged::Ordered, None)];
-    assert!(breaches(&lost, &[&[]], 100, 100)[0].contains("in no block"));
+    assert!(violations(&lost, &[&[]], 100, 100)[0].contains("in no block"));
     let twice = [payment(1, Acknowledged::Nothing, None)];
-    assert!(breaches(&twice, &[&[1], &[1]], 94, 105)[0].contains("in 2 blocks"));
+    assert!(violations(&twice, &[&[1], &[1]], 94, 105)[0].contains("in 2 blocks"));
     let moved = [payment(1, Acknowledged::Final, Some(2))];
-    assert!(breaches(&moved, &[&[1], &[]], 94, 105)[0].contains("was final in block 2"));
+    assert!(violations(&moved, &[&[1], &[]], 94, 105)[0].contains("was final in block 2"));
     let rejected = [Payment { refusal: Some("overdrawn".into()), ..payment(1, Acknowledged::Final, Some(1)) }];
-    assert!(breaches(&rejected, &[&[1]], 94, 105)[0].contains("overdrawn"));
+    assert!(violations(&rejected, &[&[1]], 94, 105)[0].contains("overdrawn"));
     let misbooked = [payment(1, Acknowledged::Final, Some(1))];
-    assert_eq!(breaches(&misbooked, &[&[1]], 94, 104).len(), 1);
+    assert_eq!(violations(&misbooked, &[&[1]], 94, 104).len(), 1);
 }
 
 #[test]
-fn a_block_that_does_not_follow_is_found() {
+fn broken_parent_link_is_detected() {
     let mut chain = chain(&[&[1], &[2], &[3]]);
     assert_eq!(chain.gap(), None);
     chain.blocks.get_mut(&Height(2)).unwrap().id = Hash([9; 32]);
@@ -81,7 +82,7 @@ fn a_block_that_does_not_follow_is_found() {
 }
 
 #[test]
-fn what_comes_is_returned_and_what_does_not_is_named() {
+fn wait_returns_value_or_describes_timeout() {
     let mut looks = 0;
     let found = wait_until("three looks", Duration::from_secs(60), || {
         looks += 1;
@@ -93,4 +94,20 @@ fn what_comes_is_returned_and_what_does_not_is_named() {
     });
     let message = *panicked.unwrap_err().downcast::<String>().unwrap();
     assert!(message.contains("a miracle") && message.contains("none"), "{message}");
+}
+
+#[test]
+fn late_success_is_not_a_timeout() {
+    assert_eq!(wait_until("a success", Duration::ZERO, || Ok(7)), 7);
+}
+
+#[test]
+fn missed_speed_bound_is_void_only_after_a_stall() {
+    let judge = |took_ms, late_us, voids| {
+        Attempt::judge(Duration::from_millis(took_ms), Duration::from_millis(500), late_us, voids)
+    };
+    assert_eq!(judge(500, 90_000, 0), Attempt::Met);
+    assert_eq!(judge(501, 5_000, 0), Attempt::Missed);
+    assert_eq!(judge(501, 5_001, 4), Attempt::Void);
+    assert_eq!(judge(501, 5_001, 5), Attempt::NotJudged);
 }

@@ -1,7 +1,8 @@
-//! Real processes of the real binary: README.md says what is where.
+//! Whole-system tests that run the real binary. `tests/README.md` describes the modules.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod accounts;
+mod adversarial;
 mod agents;
 mod api;
 mod carbon;
@@ -9,19 +10,19 @@ mod chaos;
 mod clients;
 mod conflicts;
 mod council;
-mod edges;
+mod dashboard;
+mod edge_cases;
 mod fixtures;
 mod founding;
 mod healing;
 mod health;
-mod homes;
 mod join;
 mod lead_times;
 mod market;
+mod nat;
 mod netns;
 mod operations;
-mod page;
-mod strangers;
+mod reports;
 mod terminal;
+mod timing;
 mod trade;
-mod words;

@@ -1,7 +1,7 @@
-//! Market and quota by the binary against a small mesh of real processes.
+//! Market and quota commands against a small mesh of real processes.
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_tests::cli::{Answer, Shell};
+use mesh30k_tests::cli::{CommandOutput, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use serde_json::Value;
 
@@ -16,7 +16,7 @@ fn made(row: &Value) -> &str {
     row["created"][0].as_str().unwrap_or_else(|| panic!("nothing was made: {row}"))
 }
 
-fn refused(answer: &Answer, part: &str) {
+fn refused(answer: &CommandOutput, part: &str) {
     assert!(answer.code != Some(0) && answer.stderr.contains(part), "`{part}` is not in: {answer:?}");
 }
 
@@ -45,7 +45,7 @@ fn content_is_published_listed_ordered_accepted_and_rated() {
         (&2_000_000.into(), &0.into()),
         "{locked}"
     );
-    refused(&shell.run(&["market", "rate", order, "5", "--key", "bob"]), "payment of order");
+    refused(&shell.run(&["market", "rate", order, "5", "--key", "bob"]), "has not been paid");
     json(&shell, &["market", "accept", order, "--key", "bob"]);
     json(&shell, &["market", "rate", order, "5", "--key", "bob"]);
     refused(&shell.run(&["market", "rate", order, "5", "--key", "bob"]), "rated");
@@ -78,11 +78,11 @@ fn content_is_published_listed_ordered_accepted_and_rated() {
     assert_eq!(json(&shell, &["quota", "list"]), Value::Array(Vec::new()));
     refused(&shell.run(&["quota", "take", &content, "--key", "alice"]), "offer");
     refused(&shell.run(&["quota", "offer", "1", "--price", "1", "--key", "alice"]), "quota");
-    a_nodes_owner_sells_its_work(&mesh, &shell);
+    node_owner_sells_compute(&mesh, &shell);
 }
 
-/// With the key in the node's data folder, which nothing locks.
-fn a_nodes_owner_sells_its_work(mesh: &TestMesh, shell: &Shell) {
+/// Checks that a node's owner can sell compute with the unencrypted account key in the node's data directory.
+fn node_owner_sells_compute(mesh: &TestMesh, shell: &Shell) {
     let key = mesh.node(1).data_dir.join("keys/account.key");
     let key = key.to_str().unwrap();
     let terms = ["market", "offer", "compute", "a quiet machine", "--price", "0.01", "--capability", "compute"];
@@ -109,9 +109,10 @@ fn a_nodes_owner_sells_its_work(mesh: &TestMesh, shell: &Shell) {
         ],
     );
     let locked = json(shell, &["market", "status", made(&ordered)]);
-    // Ten times the carbon of ten units is set aside by itself; Bob is in the access list and pays no premium.
+    // The reserve is set automatically to ten times the carbon charge of ten units. Bob is on the access list and pays
+    // no premium.
     assert_eq!(locked["escrow"]["locked"], 10_500, "{locked}");
-    // What it earned is its owner's to spend.
+    // The owner can spend the node's earnings.
     json(shell, &["ledger", "send", "0.5", key, "--from", "alice"]);
     json(shell, &["ledger", "send", "0.25", "bob", "--from", key]);
 }

@@ -1,11 +1,11 @@
-//! Nodes in network namespaces of their own, by `tests/netns/run.sh`.
+//! Runs `tests/netns/run.sh`, which puts each node in its own network namespace.
 
 use std::path::Path;
 use std::process::Command;
 
 use mesh30k_tests::program::program;
 
-/// Whether this process may make network namespaces: it makes one.
+/// Returns whether this process can create network namespaces, by creating one.
 fn may_make_namespaces() -> bool {
     let name = format!("mesh30k-probe-{}", std::process::id());
     let ip = |action| Command::new("ip").args(["netns", action, &name]).output().is_ok_and(|run| run.status.success());
@@ -13,7 +13,7 @@ fn may_make_namespaces() -> bool {
 }
 
 #[test]
-fn a_node_joins_late_and_another_is_cut_off_in_network_namespaces() {
+fn late_and_partitioned_nodes_catch_up() {
     if !may_make_namespaces() {
         println!("skipped: needs root and ip netns (iproute2)");
         return;

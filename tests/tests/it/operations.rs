@@ -1,4 +1,5 @@
-//! Operations on top of an event, by the binary against a small mesh of real processes.
+//! Event operations (gather, cascade, ask, pipeline, delegate) from the command line, against a small mesh of real
+//! processes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,19 +7,20 @@ use std::time::Duration;
 
 use mesh30k_api::events::GatherAnswer;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tests::cli::{Answer, Shell, unwrapped};
+use mesh30k_tests::cli::{CommandOutput, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
-/// Wide, for the machine that runs tests is busy: what is checked here is who is counted, not how exactly they arrive.
+/// Flags for a wide on-time window, because the test machine is busy. These tests check which agents are counted, not
+/// their timing.
 const WIDE: [&str; 4] = ["--window-ms", "2000", "--min-ready", "0.9"];
 
 struct Setup {
     mesh: TestMesh,
     shell: Shell,
     home: PathBuf,
-    /// Everybody but people.
+    /// The number of agents, excluding people.
     machines: u64,
 }
 
@@ -49,7 +51,7 @@ fn word<'a>(value: &'a Value, path: &str) -> &'a str {
     value.pointer(path).and_then(Value::as_str).unwrap_or_else(|| panic!("no text at {path} of {value}"))
 }
 
-fn refused(answer: &Answer, code: i32, parts: &[&str]) {
+fn refused(answer: &CommandOutput, code: i32, parts: &[&str]) {
     assert_eq!(answer.code, Some(code), "{answer:?}");
     for part in parts {
         assert!(answer.stderr.contains(part), "`{part}` is not in: {}", answer.stderr);
@@ -57,15 +59,15 @@ fn refused(answer: &Answer, code: i32, parts: &[&str]) {
 }
 
 #[test]
-fn operations_run_from_the_command_line_to_the_agents_and_back() {
+fn event_operations_work_end_to_end() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start(3, 3, 60);
     let shell = Shell::of(home.path(), &mesh);
     let mut setup = Setup { mesh, shell, home: home.path().to_owned(), machines: 0 };
-    setup.machines = number(&setup.json(&["event", "cascade"]), "/report/enrolled");
+    setup.machines = number(&setup.json(&["event", "cascade", "--wait-all"]), "/report/enrolled");
     assert!(setup.machines >= 40, "{}", setup.machines);
     let at_a_host = unwrapped(&setup.says(&["why", "late", "--api", &setup.mesh.node(2).api_url()]));
-    assert!(at_a_host.contains("Of this node's agents ") && !at_a_host.contains("agents 0 acted"), "{at_a_host}");
+    assert!(at_a_host.contains("Of this node's agents, ") && !at_a_host.contains("agents, 0 acted"), "{at_a_host}");
     plans(&setup);
     gathers(&setup);
     cascades(&setup);
@@ -74,11 +76,11 @@ fn operations_run_from_the_command_line_to_the_agents_and_back() {
     queries_and_delegation(&setup);
     mistakes(&setup);
     frozen_parts_are_shown(&setup);
-    a_dead_node_stays_in_the_denominator(&mut setup);
+    dead_node_stays_enrolled(&mut setup);
 }
 
 fn plans(setup: &Setup) {
-    let needs_us = |sure| number(&setup.json(&["event", "plan", "--sure", sure]), "/needs_us");
+    let needs_us = |sure| number(&setup.json(&["event", "plan", "--confidence", sure]), "/needs_us");
     assert!(needs_us("50%") < needs_us("100%"));
     let drawn = setup.says(&["event", "plan"]);
     assert!(drawn.matches("← T").count() == 1 && drawn.lines().count() > 8, "{drawn}");
@@ -89,7 +91,7 @@ fn gathers(setup: &Setup) {
     assert_eq!(word(&all, "/gather/outcome"), "SUCCESS", "{all}");
     assert_eq!(number(&all, "/gather/report/enrolled"), setup.machines);
     let said: u64 = all["gather"]["report"]["answers"].as_array().unwrap().iter().map(|row| number(row, "/1")).sum();
-    assert_eq!(said, number(&all, "/gather/report/ready"), "everybody who is ready answered: {all}");
+    assert_eq!(said, number(&all, "/gather/report/ready"), "every ready agent answered: {all}");
 
     let one = setup.json(&[&["event", "gather", "--agents", "7"][..], &WIDE].concat());
     assert_eq!((number(&one, "/gather/report/enrolled"), word(&one, "/gather/outcome")), (1, "SUCCESS"), "{one}");
@@ -97,7 +99,7 @@ fn gathers(setup: &Setup) {
     let classes = able["gather"]["report"]["classes"].as_array().unwrap();
     assert!(classes.iter().all(|row| ["B", "C"].contains(&word(row, "/class"))), "{able}");
 
-    // Nobody releases all within 50 us of T: the data say which window would have done, and with that one it does.
+    // A window of 50 us is impossible to meet. The report suggests a larger window, which must then succeed.
     let tight = setup.json(&["event", "gather", "--window-ms", "0.05", "--min-ready", "0.9"]);
     assert_eq!(word(&tight, "/gather/outcome"), "PARTIAL", "{tight}");
     let wider = number(&tight, "/gather/advice/0/larger_window/window_us");
@@ -142,22 +144,23 @@ fn questions(setup: &Setup) {
     assert_eq!(heard, 10, "{sample}");
     assert_eq!(sample["report"]["at_us"], sample["plan"]["now_us"], "a question waits for no T: {sample}");
     let classes = setup.json(&["event", "ask", "class", "--strategy", "hold"]);
-    assert!(number(&classes, "/report/at_us") > number(&classes, "/plan/now_us"), "unless it is told to: {classes}");
+    assert!(number(&classes, "/report/at_us") > number(&classes, "/plan/now_us"), "`hold` waits for T: {classes}");
     assert!(number(&classes, "/agreement/divergence_ppm") > 0, "classes differ: {classes}");
     let shown = setup.says(&["event", "ask", "class"]);
     assert!(shown.contains("agreement: ") && shown.contains("differ"), "{shown}");
 
-    // All ten must be heard, which takes standbys: replayed links lose messages.
-    let beyond = setup.shell.run(&["event", "ask", "What is 2+2?", "--sample", "10", "--sure", "100%", "--json"]);
-    refused(&beyond, 1, &["10 of 10 agents contradict", "can't do what is asked", "context_hash, class"]);
-    let beyond: Value = serde_json::from_str(&beyond.stdout).unwrap();
-    assert_eq!((number(&beyond, "/report/ready"), number(&beyond, "/report/conflict")), (0, 10), "{beyond}");
+    let newest = || setup.json(&["event", "list"])[0]["event"].clone();
+    let before = newest();
+    for words in [&["ask", "What is 2+2?"][..], &["gather", "shout"], &["pipeline", "class", "wc"]] {
+        refused(&setup.shell.run(&[&["event"][..], words].concat()), 2, &["unknown question", "context_hash, class"]);
+    }
+    assert!(before.is_string() && newest() == before, "no event was started");
 
     let told = setup.json(&["event", "broadcast", "maintenance at noon"]);
     assert_eq!(word(&told, "/report/answers/0/0"), Hash::of(b"maintenance at noon").to_string(), "{told}");
     assert_eq!(number(&told, "/agreement/differing"), 0);
     let shown = setup.says(&["event", "broadcast", "maintenance at noon"]);
-    assert!(shown.contains("acknowledged: ") && shown.contains(" 0 something else"), "{shown}");
+    assert!(shown.contains("acknowledged: ") && shown.contains(" 0 a different one"), "{shown}");
 }
 
 fn pipelines(setup: &Setup) {
@@ -189,7 +192,7 @@ fn queries_and_delegation(setup: &Setup) {
     assert_eq!([sum("sector", "/agents"), sum("cluster", "/agents")], [sum("mesh", "/agents"); 2]);
     assert_eq!(sum("mesh", "/agents"), 60);
 
-    // Voters look every 15 s; in a mesh of three each votes in every sector.
+    // Sector voters sample agent history every 15 s. In a mesh of three nodes, each node is a voter of every sector.
     let history = wait_until("the history of agent 7", Duration::from_secs(40), || {
         let answer = setup.shell.run(&["mesh", "history", "--agent", "7", "--json"]);
         serde_json::from_str::<Value>(&answer.stdout).map_err(|_| answer.stderr)
@@ -198,26 +201,26 @@ fn queries_and_delegation(setup: &Setup) {
     let unknown = setup.shell.run(&["mesh", "history", "--agent", "999999"]);
     refused(&unknown, 4, &["no history of agent 999999"]);
 
-    let done = setup.json(&["event", "delegate", "hello", "--key", "alice"]);
+    let done = setup.json(&["event", "dispatch", "hello", "--key", "alice"]);
     assert_eq!(number(&done, "/result/receipts_verified"), 1, "{done}");
     assert_eq!(number(&done, "/result/parts/0/agent"), number(&done, "/best/agent"), "the best one did it: {done}");
-    let named = setup.json(&["event", "delegate", "hello", "--class", word(&done, "/best/class"), "--key", "bob"]);
+    let named = setup.json(&["event", "dispatch", "hello", "--class", word(&done, "/best/class"), "--key", "bob"]);
     assert_eq!(word(&named, "/best/class"), word(&done, "/best/class"));
-    let nobody = setup.shell.run(&["event", "delegate", "hello", "--sector", "77", "--key", "alice"]);
+    let nobody = setup.shell.run(&["event", "dispatch", "hello", "--sector", "77", "--key", "alice"]);
     refused(&nobody, 4, &["no agent that can run tasks"]);
 }
 
 fn mistakes(setup: &Setup) {
     let run = |words: &[&str]| setup.shell.run(words);
     refused(&run(&["event", "gather", "--agents", "3,999999"]), 4, &["1 agents", "agent 999999", "not on the ledger"]);
-    refused(&run(&["event", "gather", "--sector", "77"]), 4, &["selects no agent", "at least 1"]);
+    refused(&run(&["event", "gather", "--sector", "77"]), 4, &["selects no agent", "widen its scope"]);
     refused(&run(&["event", "gather", "--capability", "fly"]), 4, &["capability", "fly", "sense, actuate"]);
-    refused(&run(&["event", "cascade", "--in-ms", "5"]), 4, &["insufficient lead: needs", "has", "earliest"]);
+    refused(&run(&["event", "cascade", "--in-ms", "5"]), 4, &["insufficient lead time: needs", "has", "earliest"]);
     refused(&run(&["event", "gather", "--min-ready", "1.5"]), 2, &["--min-ready", "at most 1"]);
     refused(&run(&["event", "gather", "--window-ms", "0"]), 2, &["--window-ms", "0.05 to 60000"]);
     let long = "x".repeat(64 * 1_024 + 1);
     refused(&run(&["event", "broadcast", &long]), 4, &["payload has 65537 bytes", "65536"]);
-    refused(&run(&["event", "broadcast", "hi", "--key", "alice"]), 4, &["no operator"]);
+    refused(&run(&["event", "broadcast", "hi", "--key", "alice"]), 4, &["not an operator"]);
     let granted = run(&["event", "session", "--for", "alice", "--minutes", "10"]);
     assert_eq!(granted.code, Some(0), "{granted:?}");
     let file = setup.home.join("alice.session");
@@ -225,7 +228,7 @@ fn mistakes(setup: &Setup) {
     let told = setup.json(&["event", "broadcast", "hi", "--key", "alice", "--session", text(&file)]);
     assert_eq!(number(&told, "/report/enrolled"), setup.machines, "a session is a right");
     let other = run(&["event", "broadcast", "hi", "--key", "bob", "--session", text(&file)]);
-    refused(&other, 4, &["not signed by that operator for the event's origin"]);
+    refused(&other, 4, &["has an invalid signature or was issued for a different key"]);
     for (path, part) in [("window_us=49", "at least 50"), ("ready_ppm=0", "1 to 1000000"), ("more=1", "more")] {
         let path = format!("/v1/events/{}/gather?{path}", "0".repeat(32));
         let error = setup.mesh.api(1).get::<GatherAnswer>(&path).unwrap_err().to_string();
@@ -243,14 +246,14 @@ fn frozen_parts_are_shown(setup: &Setup) {
     assert!(!setup.says(&["mesh", "tree"]).contains("FROZEN"));
 }
 
-fn a_dead_node_stays_in_the_denominator(setup: &mut Setup) {
+fn dead_node_stays_enrolled(setup: &mut Setup) {
     setup.mesh.kill(3);
     let words = ["event", "gather", "--window-ms", "2000", "--min-ready", "0.95", "--timeout-ms", "1000"];
     let partial = wait_until("a gather without node 3", Duration::from_secs(60), || {
         let ready = setup.mesh.api(1).text("/readyz").unwrap();
         assert!(ready.starts_with("ready"), "the others serve: {ready}");
-        // Without a third of its agents the mesh soon refuses ordinary events. Thrown, for in a held event others
-        // take the places of the dead, and may leave none of them missing.
+        // Use a high priority: with a third of its agents lost, the mesh soon refuses normal events. Use `throw`,
+        // because `hold` could replace all the dead agents with standbys.
         let answer = setup.shell.run(&[&words[..], &["--priority", "3", "--strategy", "throw", "--json"]].concat());
         match serde_json::from_str::<Value>(&answer.stdout) {
             Ok(value) if word(&value, "/gather/outcome") == "PARTIAL" => Ok(value),

@@ -1,4 +1,4 @@
-//! `status`, `why` and `top` on a node of real processes; `top` and tables in a real terminal, which tmux is.
+//! `status`, `why` and `top` against a real node. `top` and tables are tested in a real terminal, using tmux.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,14 +9,14 @@ use mesh30k_tests::program::program;
 use mesh30k_tests::wait::wait_until;
 
 #[test]
-fn the_terminal_says_what_is_wrong_and_why() {
+fn status_why_and_top_explain_problems() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(1, 1, 24);
     let shell = Shell::of(home.path(), &mesh);
     says(&shell, "why not-ready", "This node is ready.");
     work_and_pay(&shell);
     a_vote(&shell);
-    shell.does("freeze --reason drill --minutes 10");
+    shell.run_ok("freeze --reason drill --minutes 10");
     says(&shell, "why no-work", "Everything is frozen: “drill”");
     says(&shell, "status", "$ mesh30k thaw --scope global --reason WHY");
     assert_eq!(shell.run(&["top"]).code, Some(2), "a file is no terminal");
@@ -26,42 +26,43 @@ fn the_terminal_says_what_is_wrong_and_why() {
     }
 }
 
-/// Sooner or later; and in 80 columns, but for commands that are to be copied.
+/// Waits until the command's output contains `words`. Asserts that the output fits 80 columns, except for commands
+/// meant to be copied.
 #[track_caller]
 fn says(shell: &Shell, command: &str, words: &str) {
     let said = wait_until(&format!("`{words}` from `{command}`"), RETURN_MAX, || {
-        let said = shell.does(command);
+        let said = shell.run_ok(command);
         if unwrapped(&said).contains(words) { Ok(said) } else { Err(said) }
     });
     assert!(said.lines().all(|line| line.chars().count() <= 80 || line.contains("$ mesh30k")), "{said}");
 }
 
 fn work_and_pay(shell: &Shell) {
-    says(shell, "why no-work", "Nobody is asking");
+    says(shell, "why no-work", "There is no demand");
     says(shell, "why no-work", "as active");
-    says(shell, "why unpaid", "has done no task");
+    says(shell, "why unpaid", "has completed no task");
     assert_eq!(shell.run(&["why", "no-work", "a&b c"]).code, Some(4));
-    shell.does("task run hello --key alice");
-    says(shell, "why unpaid", "Requesters have paid 1 of");
+    shell.run_ok("task run hello --key alice");
+    says(shell, "why unpaid", "Requesters have paid for 1 of");
     says(shell, "status", "FTNS for 1 task");
-    let opened: serde_json::Value = serde_json::from_str(&shell.does("task open hello --key alice --json")).unwrap();
+    let opened: serde_json::Value = serde_json::from_str(&shell.run_ok("task open hello --key alice --json")).unwrap();
     let task = opened["escrow"].as_str().unwrap();
-    says(shell, &format!("why task {task}"), "It is open, with 0 of 1 part paid");
-    shell.does(&format!("task work {task} hello --unpaid --key alice"));
-    says(shell, &format!("why task {task}"), "has not paid for 1 part done");
-    says(shell, "why unpaid", "--duty host --key node");
-    says(shell, &format!("why transaction {}", "5f".repeat(32)), "It is in no block");
+    says(shell, &format!("why task {task}"), "The task is open, with 0 of 1 part paid");
+    shell.run_ok(&format!("task work {task} hello --unpaid --key alice"));
+    says(shell, &format!("why task {task}"), "has not paid for 1 part already completed");
+    says(shell, "why unpaid", "--role host --key node");
+    says(shell, &format!("why transaction {}", "5f".repeat(32)), "is not in this node's mempool or stored blocks");
 }
 
 fn a_vote(shell: &Shell) {
-    shell.does("key new newcomer");
-    shell.does("gov propose margin hold_margin_ms=40 --key alice");
-    // Voting lasts five seconds here, which a stalled machine can miss.
+    shell.run_ok("key new newcomer");
+    shell.run_ok("gov propose margin hold_margin_ms=40 --key alice");
+    // The voting period is only five seconds here, so this vote may be too late if the machine stalls.
     let was_in_time = shell.run(&["gov", "vote", "1", "no", "--key", "alice"]).code == Some(0);
-    says(shell, "why vote 1 --key alice", if was_in_time { "The vote counts: no" } else { "before voting ended" });
-    shell.does("ledger send 5 newcomer --from alice");
+    says(shell, "why vote 1 --key alice", if was_in_time { "The vote was counted: no" } else { "before voting ended" });
+    shell.run_ok("ledger send 5 newcomer --from alice");
     assert_eq!(shell.run(&["gov", "vote", "1", "yes", "--key", "newcomer"]).code, Some(4));
-    says(shell, "why vote 1 --key newcomer", "Its last vote was rejected in block");
+    says(shell, "why vote 1 --key newcomer", "The account's last vote was rejected in block");
 }
 
 fn top(tmux: &Tmux, mesh: &mut TestMesh) {
@@ -79,11 +80,11 @@ fn top(tmux: &Tmux, mesh: &mut TestMesh) {
     tmux.press(&["C-c"]);
     tmux.shows("code 0\nsane");
     tmux.press(&[r#"until "$M" mesh statistics; do sleep 1; done"#, "Enter"]);
-    // Too wide, and so continued below itself.
-    tmux.shows("\n\n of ");
+    // The table is too wide, so its remaining columns are printed below it.
+    tmux.shows("\n\n scope ");
 }
 
-/// A terminal of 80 by 24 with a shell in it, known by its socket.
+/// An 80x24 tmux terminal running a shell, identified by its socket.
 struct Tmux(PathBuf);
 
 impl Tmux {

@@ -1,12 +1,14 @@
-//! What the public API of a library says of itself.
+//! Lint: public library items must be documented.
 
 use crate::mask::mask;
 use crate::tree::Tree;
 
-/// A public type, trait, constant or function of a library without a doc comment. Fields, variants and functions that neither take
-/// anything nor fail may go without: a rule that asks for more gets "Its name." written over `name`.
+/// Finds public types, traits, constants and functions that lack a doc comment. Only library crates are checked.
+///
+/// Fields, variants and infallible functions without parameters are exempt, because their comments would only repeat
+/// the name.
 pub(crate) fn undocumented(tree: &Tree) -> Vec<String> {
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs").filter(|(path, _)| is_library(path, tree)) {
         let (mut documented, mut brackets, mut in_trait) = (false, 0, false);
         for (number, (code, raw)) in mask(text).lines().zip(text.lines()).enumerate() {
@@ -17,14 +19,14 @@ pub(crate) fn undocumented(tree: &Tree) -> Vec<String> {
                 brackets = (brackets + code.matches('[').count()).saturating_sub(code.matches(']').count());
             } else {
                 if !documented && is_item(declaration, in_trait) {
-                    breaches.push(format!("{path}:{}: undocumented: {declaration}", number + 1));
+                    violations.push(format!("{path}:{}: undocumented: {declaration}", number + 1));
                 }
                 in_trait = code.starts_with("pub trait ") || in_trait && !code.starts_with('}');
                 documented = false;
             }
         }
     }
-    breaches
+    violations
 }
 
 fn is_library(path: &str, tree: &Tree) -> bool {
@@ -32,7 +34,7 @@ fn is_library(path: &str, tree: &Tree) -> bool {
     package.is_some_and(|package| tree.files.contains_key(&format!("{package}/src/lib.rs")))
 }
 
-/// Whether a line begins something whose name does not say it all.
+/// Returns whether a line declares an item that needs a doc comment.
 fn is_item(declaration: &str, in_trait: bool) -> bool {
     let Some(item) = declaration.strip_prefix("pub ").or(in_trait.then_some(declaration)) else { return false };
     if item.split(' ').take_while(|word| !word.contains(['(', ':', '='])).any(|word| word == "fn") {
@@ -43,7 +45,7 @@ fn is_item(declaration: &str, in_trait: bool) -> bool {
 }
 
 #[test]
-fn an_undocumented_item_is_found() {
+fn finds_undocumented_item() {
     let library = |text: &'static str| [("a/src/lib.rs", ""), ("a/src/b.rs", text)];
     crate::finds(
         undocumented,

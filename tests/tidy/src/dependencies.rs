@@ -1,209 +1,107 @@
-//! Which crate may know which.
+//! Lints for crate layering: a crate may depend only on crates in lower layers.
 
 use crate::mask::mask;
 use crate::tree::Tree;
 
-/// Folder, package and the packages of this workspace it may depend on, in tests too.
-const CRATES: &[(&str, &str, &[&str])] = &[
-    ("ledger", "mesh30k-ledger", &[]),
-    ("p2p", "mesh30k-p2p", &[]),
-    ("consensus", "mesh30k-consensus", &["mesh30k-ledger"]),
-    ("consensus/base2histogram", "base2histogram", &[]),
-    ("node/core", "mesh30k-core", &["mesh30k-ledger"]),
-    ("node/chain", "mesh30k-chain", &["mesh30k-ledger", "mesh30k-consensus"]),
-    ("node/runtime", "mesh30k-runtime", &["mesh30k-ledger", "mesh30k-p2p", "mesh30k-consensus", "mesh30k-chain"]),
-    ("node/execution", "mesh30k-execution", &["mesh30k-ledger", "mesh30k-runtime", "mesh30k-api"]),
-    ("node/grid", "mesh30k-grid", &["mesh30k-api", "mesh30k-config", "mesh30k-ledger", "mesh30k-runtime"]),
-    ("node/keys", "mesh30k-keys", &["mesh30k-ledger", "mesh30k-p2p"]),
-    ("node/config", "mesh30k-config", &["mesh30k-ledger", "mesh30k-consensus", "mesh30k-runtime", "mesh30k-execution"]),
-    (
-        "node/ledger",
-        "mesh30k-ledger-service",
-        &[
-            "mesh30k-ledger",
-            "mesh30k-p2p",
-            "mesh30k-consensus",
-            "mesh30k-chain",
-            "mesh30k-runtime",
-            "mesh30k-config",
-            "mesh30k-keys",
-        ],
-    ),
-    ("node/api", "mesh30k-api", &["mesh30k-ledger", "mesh30k-core"]),
-    ("node/gateway", "mesh30k-gateway", &["mesh30k-api", "mesh30k-core", "mesh30k-ledger", "mesh30k-runtime"]),
-    (
-        "node/arrival",
-        "mesh30k-arrival",
-        &["mesh30k-ledger", "mesh30k-p2p", "mesh30k-core", "mesh30k-api", "mesh30k-runtime"],
-    ),
-    (
-        "node",
-        "mesh30k-node",
-        &[
-            "mesh30k-arrival",
-            "mesh30k-api",
-            "mesh30k-gateway",
-            "mesh30k-arrival",
-            "mesh30k-ledger",
-            "mesh30k-p2p",
-            "mesh30k-consensus",
-            "mesh30k-core",
-            "mesh30k-chain",
-            "mesh30k-runtime",
-            "mesh30k-execution",
-            "mesh30k-grid",
-            "mesh30k-keys",
-            "mesh30k-config",
-            "mesh30k-ledger-service",
-        ],
-    ),
-    ("testnet/sim", "mesh30k-sim", &["mesh30k-ledger", "mesh30k-core"]),
-    (
-        "testnet",
-        "mesh30k-testnet",
-        &[
-            "mesh30k-api",
-            "mesh30k-ledger",
-            "mesh30k-core",
-            "mesh30k-config",
-            "mesh30k-execution",
-            "mesh30k-keys",
-            "mesh30k-grid",
-            "mesh30k-runtime",
-            "mesh30k-sim",
-            "mesh30k-terminal",
-        ],
-    ),
-    (
-        "testnet/bench",
-        "mesh30k-bench",
-        &[
-            "mesh30k-api",
-            "mesh30k-consensus",
-            "mesh30k-core",
-            "mesh30k-ledger",
-            "mesh30k-node",
-            "mesh30k-p2p",
-            "mesh30k-runtime",
-            "mesh30k-sim",
-            "mesh30k-terminal",
-            "mesh30k-testnet",
-        ],
-    ),
-    ("cli/terminal", "mesh30k-terminal", &["mesh30k-ledger"]),
-    (
-        "cli",
-        "mesh30k",
-        &[
-            "mesh30k-api",
-            "mesh30k-gateway",
-            "mesh30k-ledger",
-            "mesh30k-core",
-            "mesh30k-runtime",
-            "mesh30k-execution",
-            "mesh30k-keys",
-            "mesh30k-config",
-            "mesh30k-ledger-service",
-            "mesh30k-node",
-            "mesh30k-terminal",
-            "mesh30k-testnet",
-        ],
-    ),
-    (
-        "tests",
-        "mesh30k-tests",
-        &[
-            "mesh30k",
-            "mesh30k-api",
-            "mesh30k-consensus",
-            "mesh30k-core",
-            "mesh30k-config",
-            "mesh30k-keys",
-            "mesh30k-ledger",
-            "mesh30k-ledger-service",
-            "mesh30k-node",
-            "mesh30k-p2p",
-            "mesh30k-runtime",
-            "mesh30k-sim",
-            "mesh30k-terminal",
-            "mesh30k-testnet",
-        ],
-    ),
-    ("tests/tidy", "mesh30k-tidy", &[]),
-    (
-        "tests/fuzz",
-        "mesh30k-fuzz",
-        &["mesh30k-ledger", "mesh30k-consensus", "mesh30k-core", "mesh30k-chain", "mesh30k-api"],
-    ),
+/// The pure crates, from the lowest layer to the highest. They build and run without a network, a database or an async
+/// runtime.
+const PURE: [&str; 12] = [
+    "ledger",
+    "consensus",
+    "node/types",
+    "node/chain/core",
+    "node/arrival/core",
+    "node/membership/core",
+    "node/tasks/core",
+    "node/api",
+    "testnet/emulator",
+    "testnet/sim",
+    "consensus/base2histogram",
+    "tests/tidy",
 ];
 
-/// What the deciding crates must build without: folder, dependency.
-const TOO_HEAVY: [(&str, &str); 19] = [
-    ("ledger", "tokio"),
-    ("ledger", "libp2p"),
-    ("ledger", "rocksdb"),
-    ("node/core", "tokio"),
-    ("node/core", "libp2p"),
-    ("node/core", "rocksdb"),
-    ("node/api", "tokio"),
-    ("node/api", "axum"),
-    ("node/api", "libp2p"),
-    ("node/api", "rocksdb"),
-    ("node/chain", "tokio"),
-    ("node/chain", "libp2p"),
-    ("node/chain", "rocksdb"),
-    ("consensus", "tokio"),
-    ("consensus", "libp2p"),
-    ("consensus", "rocksdb"),
-    ("testnet/sim", "tokio"),
-    ("testnet/sim", "libp2p"),
-    ("testnet/sim", "rocksdb"),
+/// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure crates.
+const WITH_IO: [&str; 20] = [
+    "p2p",
+    "node/client",
+    "node/runtime",
+    "node/keys",
+    "node/tasks/sandbox",
+    "node/config",
+    "node/grid",
+    "node/chain",
+    "node/arrival",
+    "node/membership",
+    "node/tasks",
+    "node/repair",
+    "node/server/gateway",
+    "node/server",
+    "node",
+    "cli/terminal",
+    "testnet",
+    "testnet/bench",
+    "cli",
+    "tests",
 ];
 
-/// An edge between crates that the table does not have, or a crate that it does not know.
+/// Libraries that pure crates and the client must build without.
+const HEAVY: [&str; 4] = ["tokio", "axum", "libp2p", "rocksdb"];
+
+/// Finds dependencies that point to a higher layer, and crates that have no layer.
 pub(crate) fn direction(tree: &Tree) -> Vec<String> {
-    let mut breaches = Vec::new();
-    for (path, manifest) in tree.ending("/Cargo.toml") {
-        let folder = path.trim_end_matches("/Cargo.toml");
-        let Some((_, package, allowed)) = CRATES.iter().find(|(known, _, _)| *known == folder) else {
-            breaches
-                .push(format!("{folder}: a crate this test does not know; add it with the crates it may depend on"));
+    let layer = |folder: &str| PURE.iter().chain(&WITH_IO).chain(&["tests/fuzz"]).position(|known| *known == folder);
+    let crates: Vec<(&str, &str)> =
+        tree.ending("/Cargo.toml").map(|(path, manifest)| (path.trim_end_matches("/Cargo.toml"), manifest)).collect();
+    let mut violations = Vec::new();
+    for (folder, manifest) in &crates {
+        if layer(folder).is_none() {
+            violations.push(format!("{folder}: unknown crate; add it to a layer in this test"));
             continue;
-        };
-        if !manifest.contains(&format!("name = \"{package}\"\n")) {
-            breaches.push(format!("{folder}: its package is not {package}"));
         }
-        for dependency in dependencies(manifest).filter(|dependency| dependency.name.starts_with("mesh30k")) {
-            if !allowed.contains(&dependency.name) {
-                breaches.push(format!("{package} must not depend on {}", dependency.name));
+        for dependency in dependencies(manifest) {
+            let package = format!("[package]\nname = \"{}\"\n", dependency.name);
+            let Some((used, _)) = crates.iter().find(|(_, manifest)| manifest.contains(&package)) else { continue };
+            let is_allowed = if folder.starts_with("node") && used.starts_with("testnet") {
+                *used == "testnet/emulator" && dependency.section.starts_with("[dev-")
+            } else {
+                // The network layer (`p2p`) must not depend on any other crate of the workspace.
+                *folder != "p2p" && layer(used) < layer(folder)
+            };
+            if !is_allowed {
+                violations.push(format!("{folder} must not depend on {used}"));
             }
         }
     }
-    breaches
+    violations
 }
 
-/// A heavy dependency of a crate that must build without it; optional ones and those of tests do not count.
+/// Finds dependencies on a library in [`HEAVY`] in the pure crates and the client. Optional dependencies and
+/// dev-dependencies are ignored.
 pub(crate) fn light_crates(tree: &Tree) -> Vec<String> {
-    let mut breaches = Vec::new();
-    for (folder, heavy) in TOO_HEAVY {
+    let mut violations = Vec::new();
+    for folder in PURE.into_iter().chain(["node/client"]) {
         let Some(manifest) = tree.files.get(&format!("{folder}/Cargo.toml")) else { continue };
-        let pulled = dependencies(manifest).any(|dependency| {
-            dependency.name == heavy && !dependency.optional && !dependency.section.starts_with("[dev-")
-        });
-        let by_default = manifest.lines().any(|line| line.starts_with("default = ") && line.contains(heavy));
-        if pulled || by_default {
-            breaches.push(format!("{folder} must build without {heavy}"));
+        for heavy in HEAVY {
+            let pulled = dependencies(manifest).any(|dependency| {
+                dependency.name == heavy && !dependency.optional && !dependency.section.starts_with("[dev-")
+            });
+            let by_default = manifest.lines().any(|line| line.starts_with("default = ") && line.contains(heavy));
+            if pulled || by_default {
+                violations.push(format!("{folder} must build without {heavy}"));
+            }
         }
     }
-    breaches
+    violations
 }
 
-/// A file of the command line that knows how local networks are made, without being of `mesh30k testnet`.
+/// Finds CLI files outside `mesh30k testnet` that use the testnet crate.
 pub(crate) fn testnet_from_cli(tree: &Tree) -> Vec<String> {
     tree.ending(".rs")
         .filter(|(path, text)| path.starts_with("cli/src/") && mask(text).contains("mesh30k_testnet"))
         .filter(|(path, _)| !path.starts_with("cli/src/cmd/testnet"))
-        .map(|(path, _)| format!("{path}: only `mesh30k testnet` may use mesh30k_testnet; a client is in mesh30k_api"))
+        .map(|(path, _)| {
+            format!("{path}: only `mesh30k testnet` may use mesh30k_testnet; the client is mesh30k_client")
+        })
         .collect()
 }
 
@@ -213,7 +111,7 @@ struct Dependency<'a> {
     optional: bool,
 }
 
-/// The dependencies of a manifest, of every kind and target.
+/// Returns the dependencies of a Cargo manifest, including dev, build and platform-specific ones.
 fn dependencies(manifest: &str) -> impl Iterator<Item = Dependency<'_>> {
     let mut section = "";
     manifest.lines().filter_map(move |line| {
@@ -232,26 +130,24 @@ fn dependencies(manifest: &str) -> impl Iterator<Item = Dependency<'_>> {
 }
 
 #[test]
-fn an_edge_that_points_up_is_found() {
-    let manifest = |package: &str, kind: &str, dependency: &str| {
-        format!("[package]\nname = \"{package}\"\n\n[{kind}]\n{dependency}\n\n[lints]\nworkspace = true\n")
+fn finds_upward_dependency() {
+    let violations = |from: &str, kind: &str, to: &str| {
+        let user = format!("[package]\nname = \"user\"\n\n[{kind}]\nused.workspace = true\n");
+        let (from, to) = (format!("{from}/Cargo.toml"), format!("{to}/Cargo.toml"));
+        direction(&Tree::of(&[(&from, &user), (&to, "[package]\nname = \"used\"\n")]))
     };
-    let ledger = |kind: &str, dependency: &str| manifest("mesh30k-ledger", kind, dependency);
     for kind in ["dependencies", "dev-dependencies", "target.'cfg(unix)'.dependencies"] {
-        crate::finds(direction, &[("ledger/Cargo.toml", &ledger(kind, "mesh30k-p2p.workspace = true"))], "mesh30k-p2p");
+        assert_eq!(violations("ledger", kind, "p2p"), ["ledger must not depend on p2p"]);
+        assert_eq!(violations("p2p", kind, "ledger").len(), 1);
+        assert!(violations("consensus", kind, "ledger").is_empty());
     }
-    crate::passes(
-        direction,
-        &[(
-            "consensus/Cargo.toml",
-            &manifest("mesh30k-consensus", "dependencies", "mesh30k-ledger = { path = \"a\" }"),
-        )],
-    );
-    crate::finds(direction, &[("wallet/Cargo.toml", "[package]\n")], "wallet: a crate this test does not know");
+    assert_eq!(violations("node/arrival", "dependencies", "testnet/emulator").len(), 1);
+    assert!(violations("node/arrival", "dev-dependencies", "testnet/emulator").is_empty());
+    crate::finds(direction, &[("wallet/Cargo.toml", "[package]\n")], "wallet: unknown crate");
 }
 
 #[test]
-fn a_heavy_dependency_is_found() {
+fn finds_heavy_dependency() {
     let consensus = |text: &str| [("consensus/Cargo.toml", text.to_owned())].map(|(path, text)| (path, text));
     for text in [
         "[dependencies]\nrocksdb.workspace = true\n",
@@ -267,7 +163,7 @@ fn a_heavy_dependency_is_found() {
 }
 
 #[test]
-fn a_command_that_needs_the_testnet_is_found() {
+fn finds_testnet_use_in_other_command() {
     let import = "use mesh30k_testnet::size::Size;";
     crate::passes(testnet_from_cli, &[("cli/src/cmd/testnet/up.rs", import), ("cli/src/a.rs", "// mesh30k_testnet")]);
     crate::finds(testnet_from_cli, &[("cli/src/cmd/event.rs", import)], "cli/src/cmd/event.rs");

@@ -1,10 +1,19 @@
-//! The house rules a compiler does not know, checked over the whole tree: `cargo test -p mesh30k-tidy`. Every rule is shown a
-//! planted breach as well, so that a rule that finds nothing any more fails.
+//! Repository-wide lints that the compiler and clippy cannot check. Run them with `cargo test -p mesh30k-tidy`.
+//!
+//! Each rule is a function from the file tree to a list of violations. The tests in this file run the rules on the real
+//! repository. They cover:
+//!
+//! - the top-level layout, leftover markers, and the length of files and functions;
+//! - dependencies between crates, import cycles and unreachable source files;
+//! - unused parameters and settings, duplicate key prefixes and unknown metrics;
+//! - doc comments, links, citations and data licences.
+//!
+//! Each rule is also tested on an injected violation, so a rule that stops detecting anything fails.
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod api;
-mod circles;
+mod cycles;
 mod dependencies;
 mod documents;
 mod mask;
@@ -19,140 +28,163 @@ mod tree;
 
 use tree::Tree;
 
-/// A rule: the whole tree in, one sentence for each breach out.
+/// A lint rule: takes the file tree and returns one message per violation.
 type Rule = fn(&Tree) -> Vec<String>;
 
-/// Fails with every breach the repository has of one rule.
-fn hold(rule: Rule) {
+/// Asserts that the repository has no violations of a rule.
+fn enforce(rule: Rule) {
     let tree = Tree::of_repository();
-    assert!(tree.files.len() > 50, "the walk found almost nothing: {} files", tree.files.len());
-    let breaches = rule(&tree);
-    assert!(breaches.is_empty(), "{} breaches:\n{}", breaches.len(), breaches.join("\n"));
+    assert!(tree.files.len() > 50, "found only {} files in the repository", tree.files.len());
+    let violations = rule(&tree);
+    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }
 
-/// Fails unless the rule finds exactly one breach in a tree of these files and names `named` in it.
+/// Asserts that the rule finds exactly one violation in these files, and that its message contains `named`.
 fn finds(rule: Rule, files: &[(&str, &str)], named: &str) {
-    let breaches = rule(&Tree::of(files));
-    assert!(breaches.len() == 1 && breaches[0].contains(named), "wanted one breach naming {named}, got {breaches:?}");
+    let violations = rule(&Tree::of(files));
+    assert!(
+        violations.len() == 1 && violations[0].contains(named),
+        "expected one violation with {named}, got {violations:?}"
+    );
 }
 
-/// Fails when the rule finds anything in a tree of these files.
+/// Asserts that the rule finds no violation in these files.
 fn passes(rule: Rule, files: &[(&str, &str)]) {
-    let breaches = rule(&Tree::of(files));
-    assert!(breaches.is_empty(), "wanted no breach, got {breaches:?}");
+    let violations = rule(&Tree::of(files));
+    assert!(violations.is_empty(), "expected no violations, got {violations:?}");
 }
 
 #[test]
-fn the_top_level_is_as_listed() {
-    hold(names::top_level);
+fn top_level_matches_list() {
+    enforce(names::top_level);
 }
 
 #[test]
 fn files_are_short() {
-    hold(size::files);
+    enforce(size::files);
 }
 
 #[test]
 fn functions_are_short() {
-    hold(size::functions);
+    enforce(size::functions);
 }
 
 #[test]
-fn dependencies_point_down() {
-    hold(dependencies::direction);
+fn crate_dependencies_are_allowed() {
+    enforce(dependencies::direction);
 }
 
 #[test]
-fn boards_and_alerts_name_metrics_that_exist() {
-    hold(metrics::unknown);
+fn dashboards_and_alerts_use_existing_metrics() {
+    enforce(metrics::unknown);
 }
 
 #[test]
-fn light_crates_stay_light() {
-    hold(dependencies::light_crates);
+fn logic_crates_have_no_heavy_dependencies() {
+    enforce(dependencies::light_crates);
 }
 
 #[test]
-fn the_ledger_has_no_large_circles() {
-    hold(circles::large);
+fn ledger_has_no_large_import_cycles() {
+    enforce(cycles::ledger_files);
 }
 
 #[test]
-fn records_have_keys_of_their_own() {
-    hold(prefixes::shared);
+fn folders_have_no_cycles() {
+    enforce(cycles::folders);
 }
 
 #[test]
-fn votes_count_for_something() {
-    hold(parameters::unread);
+fn no_retired_words() {
+    enforce(names::retired_words);
 }
 
 #[test]
-fn settings_count_for_something() {
-    hold(settings::unread);
+fn unit_tests_are_in_tests_modules() {
+    enforce(modules::test_locations);
 }
 
 #[test]
-fn commands_of_a_real_network_need_no_testnet() {
-    hold(dependencies::testnet_from_cli);
+fn cited_source_paths_exist() {
+    enforce(documents::source_paths);
 }
 
 #[test]
-fn nothing_is_left_for_later() {
-    hold(names::leftovers);
+fn state_key_prefixes_are_unique() {
+    enforce(prefixes::shared);
 }
 
 #[test]
-fn nothing_names_the_workplace() {
-    hold(names::workplace);
+fn every_parameter_is_read() {
+    enforce(parameters::unread);
 }
 
 #[test]
-fn what_ships_does_not_print_by_macro() {
-    hold(names::printing);
+fn every_setting_is_read() {
+    enforce(settings::unread);
 }
 
 #[test]
-fn ignored_tests_say_why() {
-    hold(names::ignored_without_reason);
+fn only_testnet_command_uses_testnet_crate() {
+    enforce(dependencies::testnet_from_cli);
 }
 
 #[test]
-fn no_file_is_dead() {
-    hold(modules::dead_files);
+fn no_leftover_markers() {
+    enforce(names::leftovers);
+}
+
+#[test]
+fn no_build_environment_paths() {
+    enforce(names::workplace);
+}
+
+#[test]
+fn shipped_code_has_no_print_macros() {
+    enforce(names::printing);
+}
+
+#[test]
+fn ignored_tests_have_reason() {
+    enforce(names::ignored_without_reason);
+}
+
+#[test]
+fn every_source_file_is_compiled() {
+    enforce(modules::dead_files);
 }
 
 #[test]
 fn libraries_are_documented() {
-    hold(api::undocumented);
+    enforce(api::undocumented);
 }
 
 #[test]
-fn integration_tests_of_a_crate_are_one_program() {
-    hold(modules::test_programs);
+fn one_integration_test_binary_per_crate() {
+    enforce(modules::test_programs);
 }
 
 #[test]
-fn the_summary_lists_every_page() {
-    hold(documents::summary);
+fn summary_lists_every_page() {
+    enforce(documents::summary);
 }
 
 #[test]
-fn links_lead_somewhere() {
-    hold(documents::links);
+fn links_resolve() {
+    enforce(documents::links);
 }
 
 #[test]
-fn comments_cite_what_is_here() {
-    hold(documents::citations);
+fn comments_cite_existing_documents() {
+    enforce(documents::citations);
 }
 
 #[test]
 fn data_has_source_and_licence() {
-    hold(documents::data);
+    enforce(documents::data);
 }
 
 #[test]
-fn the_clippy_files_share_their_bans() {
-    hold(documents::shared_bans);
+fn clippy_files_share_bans() {
+    enforce(documents::shared_bans);
 }

@@ -1,6 +1,6 @@
-//! Rust source with comments and literals blanked, so that a scanner of braces and words is not misled by them.
+//! Blanks the comments and literals in Rust source, so that simple scanners can match braces and words reliably.
 
-/// The source with the content of comments, strings and character literals replaced by spaces; lines stay where they are.
+/// Replaces comments, strings and character literals with spaces. Line numbers are preserved.
 pub(crate) fn mask(source: &str) -> String {
     let bytes = source.as_bytes();
     let mut out = bytes.to_vec();
@@ -17,7 +17,7 @@ pub(crate) fn mask(source: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// Where the comment or literal that starts at `at` ends; `at` itself if none does.
+/// Returns the end of the comment or literal that starts at `at`, or `at` if none starts there.
 fn literal_end(bytes: &[u8], at: usize) -> usize {
     let rest = &bytes[at..];
     let in_word = at > 0 && is_word(bytes[at - 1]);
@@ -78,7 +78,7 @@ fn raw_string(rest: &[u8]) -> usize {
         .map_or(rest.len(), |at| body + at + close.len())
 }
 
-/// A character literal, or nothing for a lifetime.
+/// Returns the length of a character literal, or 0 for a lifetime.
 fn character(rest: &[u8]) -> usize {
     if rest.get(1) == Some(&b'\\') {
         return rest.iter().skip(3).position(|byte| *byte == b'\'').map_or(rest.len(), |at| at + 4);

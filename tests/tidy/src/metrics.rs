@@ -1,10 +1,11 @@
-//! What the book says of metrics.
+//! Lint: the documentation may refer only to metrics that exist.
 
 use std::collections::BTreeSet;
 
 use crate::tree::Tree;
 
-/// A metric that the board, an alert or a runbook names and no node has: its panel would be empty, its alert silent for ever.
+/// Finds references to nonexistent metrics in the Grafana dashboard, alerts and runbooks. A panel with such a metric
+/// would be empty, and an alert on it would never fire.
 pub(crate) fn unknown(tree: &Tree) -> Vec<String> {
     let sources = tree.ending(".rs").filter(|(path, _)| path.starts_with("node/") || path.starts_with("p2p/"));
     let literals = sources.flat_map(|(_, text)| text.split('"'));
@@ -15,20 +16,20 @@ pub(crate) fn unknown(tree: &Tree) -> Vec<String> {
             .filter_map(|end| name.strip_suffix(end))
             .any(|name| known.contains(name))
     };
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in &tree.files {
-        if path.starts_with("docs/operating/grafana/") || path == "docs/operating/monitoring.md" {
+        if path.starts_with("docs/guides/grafana/") || path == "docs/guides/monitoring.md" {
             let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
             let unknown = words.filter(|word| word.starts_with("mesh30k_") && !is_known(word));
-            breaches.extend(unknown.map(|name| format!("{path}: there is no metric {name}")));
+            violations.extend(unknown.map(|name| format!("{path}: unknown metric {name}")));
         }
     }
-    breaches
+    violations
 }
 
 #[test]
-fn a_metric_that_no_node_has_is_found() {
-    let tree = |rule| [("node/a.rs", "histogram(\"mesh30k_a_seconds\")"), ("docs/operating/grafana/alerts.yml", rule)];
+fn finds_unknown_metric() {
+    let tree = |rule| [("node/a.rs", "histogram(\"mesh30k_a_seconds\")"), ("docs/guides/grafana/alerts.yml", rule)];
     crate::finds(unknown, &tree("rate(mesh30k_a_ms_bucket[1m])"), "mesh30k_a_ms_bucket");
     crate::passes(unknown, &tree("rate(mesh30k_a_seconds_bucket[1m])"));
 }

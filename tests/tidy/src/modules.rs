@@ -1,11 +1,11 @@
-//! Source files that nothing compiles.
+//! Lints for unreachable source files and for extra integration test binaries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mask::mask;
 use crate::tree::Tree;
 
-/// A `.rs` file that no crate root reaches through `mod` declarations.
+/// Finds `.rs` files that are not reachable from any crate root through `mod` declarations.
 pub(crate) fn dead_files(tree: &Tree) -> Vec<String> {
     let mut alive = BTreeSet::new();
     let mut open: Vec<String> =
@@ -17,10 +17,10 @@ pub(crate) fn dead_files(tree: &Tree) -> Vec<String> {
         }
     }
     let dead = tree.ending(".rs").filter(|(path, _)| !alive.contains(*path));
-    dead.map(|(path, _)| format!("{path}: no crate has it as a module")).collect()
+    dead.map(|(path, _)| format!("{path}: not reachable through any `mod` declaration")).collect()
 }
 
-/// A second program of integration tests in one package: each links everything once more.
+/// Finds packages with more than one integration test binary. Each binary adds a full link step.
 pub(crate) fn test_programs(tree: &Tree) -> Vec<String> {
     let mut programs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (path, _) in tree.ending(".rs").filter(|(path, _)| is_root(path, tree)) {
@@ -29,10 +29,26 @@ pub(crate) fn test_programs(tree: &Tree) -> Vec<String> {
         }
     }
     let several = programs.into_iter().filter(|(_, roots)| roots.len() > 1);
-    several.map(|(package, roots)| format!("{package}: make one of {}", roots.join(", "))).collect()
+    several
+        .map(|(package, roots)| format!("{package}: merge these into one test binary: {}", roots.join(", ")))
+        .collect()
 }
 
-/// Whether cargo compiles this file as the root of a crate.
+/// Finds unit tests outside a module named `tests`. That module may be inline, a `tests.rs` file or a `tests` folder.
+pub(crate) fn test_locations(tree: &Tree) -> Vec<String> {
+    let is_misplaced = |path: &str, text: &str| {
+        let Some((_, module)) = path.split_once("/src/") else { return false };
+        let code = mask(text);
+        let before_tests = code.split("mod tests {").next().unwrap_or_default();
+        !path.starts_with("tests/tidy/")
+            && !module.split(['/', '.']).any(|part| part == "tests")
+            && (before_tests.contains("#[test]") || before_tests.contains("#[tokio::test"))
+    };
+    let misplaced = tree.ending(".rs").filter(|(path, text)| is_misplaced(path, text));
+    misplaced.map(|(path, _)| format!("{path}: move its tests into a module named `tests`")).collect()
+}
+
+/// Returns whether cargo compiles this file as a crate root.
 fn is_root(path: &str, tree: &Tree) -> bool {
     let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
     let is_package = |folder: &str| tree.files.contains_key(&format!("{folder}/Cargo.toml"));
@@ -47,7 +63,7 @@ fn is_root(path: &str, tree: &Tree) -> bool {
     })
 }
 
-/// The files a source file may mean by its `mod name;` declarations.
+/// Returns the candidate files for a source file's `mod name;` declarations.
 fn children(path: &str, text: &str, root: bool) -> Vec<String> {
     let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
     let stem = name.trim_end_matches(".rs");
@@ -76,7 +92,7 @@ fn children(path: &str, text: &str, root: bool) -> Vec<String> {
 }
 
 #[test]
-fn a_dead_file_is_found() {
+fn finds_unreachable_file() {
     let alive = [
         ("a/Cargo.toml", ""),
         ("a/src/lib.rs", "mod b;\npub(crate) mod c;\n#[cfg(test)]\nmod given;\n"),
@@ -95,7 +111,7 @@ fn a_dead_file_is_found() {
 }
 
 #[test]
-fn a_second_program_of_tests_is_found() {
+fn finds_second_test_binary() {
     let one = [("a/Cargo.toml", ""), ("a/tests/it/main.rs", ""), ("a/tests/it/b.rs", ""), ("a/tests/data/mod.rs", "")];
     crate::passes(test_programs, &one);
     crate::finds(
@@ -103,4 +119,12 @@ fn a_second_program_of_tests_is_found() {
         &[one.as_slice(), &[("a/tests/c.rs", "")]].concat(),
         "a/tests/c.rs, a/tests/it/main.rs",
     );
+}
+
+#[test]
+fn finds_misplaced_test() {
+    let test = "#[test]\nfn a() {}";
+    crate::finds(test_locations, &[("a/src/b_tests.rs", test)], "a/src/b_tests.rs");
+    let inline = format!("mod tests {{\n{test}\n}}");
+    crate::passes(test_locations, &[("a/src/b.rs", &inline), ("a/src/b/tests.rs", test), ("a/tests/it/b.rs", test)]);
 }

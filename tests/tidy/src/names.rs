@@ -1,11 +1,11 @@
-//! What may stand at the top level, and words that may stand nowhere.
+//! Lints for the top-level layout and for forbidden words.
 
 use std::collections::BTreeSet;
 
 use crate::mask::mask;
 use crate::tree::Tree;
 
-/// The whole top level; names that start with a dot are free.
+/// The required top-level entries. Names that start with a dot are always allowed.
 const TOP_LEVEL: [&str; 15] = [
     "CHANGELOG.md",
     "Cargo.lock",
@@ -24,7 +24,7 @@ const TOP_LEVEL: [&str; 15] = [
     "tests",
 ];
 
-/// Words of work that is not finished. Written in two halves, for this file is checked too.
+/// Markers of unfinished work. Each literal is split in two, so that the lint does not flag this file.
 const LEFTOVERS: [&str; 5] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
@@ -33,8 +33,8 @@ const LEFTOVERS: [&str; 5] = [
     concat!("unimplemented", "!("),
 ];
 
-/// Names of places that exist only where this was built.
-const WORKPLACE: [&str; 5] = [
+/// Paths and names that exist only in the original build environment.
+const BUILD_ENVIRONMENT: [&str; 5] = [
     concat!("/wo", "rk/"),
     concat!("far", "m-"),
     concat!("issues", " show"),
@@ -42,38 +42,65 @@ const WORKPLACE: [&str; 5] = [
     concat!("../sha", "red/"),
 ];
 
-/// Anything missing from, or foreign to, the top level.
+/// Finds missing and unexpected top-level entries.
 pub(crate) fn top_level(tree: &Tree) -> Vec<String> {
     let found: BTreeSet<&str> = tree.files.keys().map(|path| path.split('/').next().unwrap_or(path)).collect();
     let wanted = BTreeSet::from(TOP_LEVEL);
     let foreign =
-        found.difference(&wanted).filter(|name| !name.starts_with('.')).map(|name| format!("{name}: foreign"));
+        found.difference(&wanted).filter(|name| !name.starts_with('.')).map(|name| format!("{name}: unexpected"));
     foreign.chain(wanted.difference(&found).map(|name| format!("{name}: missing"))).collect()
 }
 
-/// Words that say that something was left for later.
+/// Finds markers of unfinished work.
 pub(crate) fn leftovers(tree: &Tree) -> Vec<String> {
     words(tree, &LEFTOVERS, true)
 }
 
 pub(crate) fn workplace(tree: &Tree) -> Vec<String> {
-    words(tree, &WORKPLACE, false)
+    words(tree, &BUILD_ENVIRONMENT, false)
 }
 
-/// `#[ignore]` with no reason beside it.
+/// Finds retired words and suggests the standard term for each.
+pub(crate) fn retired_words(tree: &Tree) -> Vec<String> {
+    const RETIRED: [(&str, &str); 12] = [
+        ("anew", "again"),
+        ("called off", "cancelled"),
+        ("carried out", "executed"),
+        ("everybody", "all nodes, all agents"),
+        ("foretold", "predicted"),
+        ("key figure", "SLI"),
+        ("main job", "demo"),
+        ("mend", "fix, repair"),
+        ("mended", "fixed, repaired"),
+        ("somebody", "the caller, a peer"),
+        ("the book", "the documentation"),
+        ("whoever", "the caller, a node that"),
+    ];
+    let files = tree.ending(".rs").chain(tree.ending(".md")).chain(tree.ending(".js"));
+    let mut violations = Vec::new();
+    for (path, text) in files.filter(|(path, _)| *path != "tests/tidy/src/names.rs") {
+        for (line, content) in text.to_lowercase().lines().enumerate() {
+            let found = RETIRED.iter().filter(|(word, _)| has_word(content, word, true));
+            violations.extend(found.map(|(word, term)| format!("{path}:{}: replace `{word}` ({term})", line + 1)));
+        }
+    }
+    violations
+}
+
+/// Finds `#[ignore]` attributes without a reason.
 pub(crate) fn ignored_without_reason(tree: &Tree) -> Vec<String> {
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs") {
         for (line, code) in mask(text).lines().enumerate() {
             if code.replace(' ', "").contains("#[ignore]") {
-                breaches.push(format!("{path}:{}: ignored without a reason", line + 1));
+                violations.push(format!("{path}:{}: #[ignore] needs a reason", line + 1));
             }
         }
     }
-    breaches
+    violations
 }
 
-/// Macros that panic when nobody takes what they print, in what ships: a node's log and a command's answer have ways of their own.
+/// Finds print macros in shipped code. They panic if the output is closed, so nodes and commands use their own writers.
 pub(crate) fn printing(tree: &Tree) -> Vec<String> {
     let is_shipped = |path: &str| {
         path.contains("/src/")
@@ -82,52 +109,56 @@ pub(crate) fn printing(tree: &Tree) -> Vec<String> {
             && !path.contains("/tests/")
             && !path.ends_with("tests.rs")
     };
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs").filter(|(path, _)| is_shipped(path)) {
         for (line, code) in mask(text).lines().enumerate() {
             if code.contains("print!(") || code.contains("println!(") {
-                breaches.push(format!("{path}:{}: panics when its output is closed or full", line + 1));
+                violations.push(format!("{path}:{}: print macros panic if the output is closed or full", line + 1));
             }
         }
     }
-    breaches
+    violations
 }
 
-/// Every line that has one of the words; `whole` asks for a word boundary before it.
+/// Finds every line that contains a banned word. With `whole`, only whole words match.
 fn words(tree: &Tree, banned: &[&str], whole: bool) -> Vec<String> {
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in &tree.files {
         if path == "Cargo.lock" || path.starts_with("LICENSE-") {
             continue;
         }
         for (line, content) in text.lines().enumerate() {
             for word in banned.iter().filter(|word| has_word(content, word, whole)) {
-                breaches.push(format!("{path}:{}: {word}", line + 1));
+                violations.push(format!("{path}:{}: forbidden text: {word}", line + 1));
             }
         }
     }
-    breaches
+    violations
 }
 
 fn has_word(content: &str, word: &str, whole: bool) -> bool {
     let inside = |c: char| c.is_alphanumeric() || c == '_';
     content.match_indices(word).any(|(at, _)| {
         let opens = word.ends_with('(') || !content[at + word.len()..].starts_with(inside);
-        // The routes of the work API are no place.
+        // Routes of the work API under `/v1` are not file paths.
         if whole { !content[..at].ends_with(inside) && opens } else { !content[..at].ends_with("/v1") }
     })
 }
 
 #[test]
-fn a_foreign_or_missing_entry_is_found() {
+fn finds_unexpected_or_missing_entry() {
     let complete: Vec<(&str, &str)> = TOP_LEVEL.iter().map(|name| (*name, "")).collect();
     crate::passes(top_level, &complete);
-    crate::finds(top_level, &[complete.as_slice(), &[("notes/a.md", ""), (".ci/run", "")]].concat(), "notes: foreign");
+    crate::finds(
+        top_level,
+        &[complete.as_slice(), &[("notes/a.md", ""), (".ci/run", "")]].concat(),
+        "notes: unexpected",
+    );
     crate::finds(top_level, &complete[1..], "CHANGELOG.md: missing");
 }
 
 #[test]
-fn a_leftover_is_found() {
+fn finds_leftover_marker() {
     for word in LEFTOVERS {
         crate::finds(leftovers, &[("a.rs", &format!("\nlet a = 1; // {word}: later"))], "a.rs:2");
     }
@@ -135,22 +166,22 @@ fn a_leftover_is_found() {
 }
 
 #[test]
-fn a_workplace_name_is_found() {
-    for word in WORKPLACE {
+fn finds_build_environment_path() {
+    for word in BUILD_ENVIRONMENT {
         crate::finds(workplace, &[("docs/a.md", &format!("see {word}here"))], "docs/a.md:1");
     }
     crate::passes(workplace, &[("docs/a.md", "network/peers, platform-independent")]);
 }
 
 #[test]
-fn an_ignored_test_without_reason_is_found() {
+fn finds_ignored_test_without_reason() {
     let attribute = |reason: &str| format!("#[test]\n#[ignore{reason}]\nfn a() {{}}");
     crate::finds(ignored_without_reason, &[("a.rs", &attribute(""))], "a.rs:2");
     crate::passes(ignored_without_reason, &[("a.rs", &attribute(" = \"needs root\"")), ("b.rs", "// #[ignore]")]);
 }
 
 #[test]
-fn a_macro_that_prints_is_found_in_what_ships() {
+fn finds_print_macro_in_shipped_code() {
     for word in ["print", "println", "eprint", "eprintln"] {
         crate::finds(printing, &[("node/src/a.rs", &format!("\n{word}!(\"a\");"))], "a.rs:2");
     }
@@ -159,4 +190,10 @@ fn a_macro_that_prints_is_found_in_what_ships() {
         printing,
         &[("node/src/tests/a.rs", line), ("p2p/examples/a.rs", line), ("node/src/b.rs", "// println!(")],
     );
+}
+
+#[test]
+fn finds_retired_word() {
+    crate::finds(retired_words, &[("a.md", "\nMend it.")], "a.md:2: replace `mend`");
+    crate::passes(retired_words, &[("a.rs", "// Amend the recommendation.")]);
 }

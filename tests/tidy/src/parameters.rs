@@ -1,11 +1,11 @@
-//! What can be voted on must count for something.
+//! Lint: every governance parameter must have an effect.
 
 use crate::mask::mask;
 use crate::tree::Tree;
 
 const TABLE: &str = "ledger/src/parameters.rs";
 
-/// Parameters of the ledger that no code reads: whoever votes on one is fooled.
+/// Finds ledger parameters that no code reads. A vote on one would change nothing.
 pub(crate) fn unread(tree: &Tree) -> Vec<String> {
     let table = tree.files.get(TABLE).map(|text| mask(text)).unwrap_or_default();
     let names = tree.files.get(TABLE).into_iter().flat_map(|text| text.lines()).filter_map(name);
@@ -20,17 +20,17 @@ pub(crate) fn unread(tree: &Tree) -> Vec<String> {
         names_it(&table, &format!("Self::{name}"))
             || sources.iter().any(|text| names_it(text, &format!("Parameter::{name}")))
     };
-    names.filter(|name| !is_read(name)).map(|name| format!("{TABLE}: nothing reads {name}")).collect()
+    names.filter(|name| !is_read(name)).map(|name| format!("{TABLE}: no code reads the parameter {name}")).collect()
 }
 
-/// Of a line such as `    BaseFee, "base_fee_uftns", 1, 0..=1_000_000;`.
+/// Extracts the parameter name from a line such as `    BaseFee, "base_fee_uftns", 1, 0..=1_000_000;`.
 fn name(line: &str) -> Option<&str> {
     let (name, rest) = line.trim().split_once(", \"")?;
     (rest.ends_with(';') && name.chars().all(char::is_alphanumeric)).then_some(name)
 }
 
 #[test]
-fn a_parameter_that_nothing_reads_is_found() {
+fn finds_unread_parameter() {
     let table = (TABLE, "parameters! {\n    Fee, \"fee_uftns\", 1, 0..=9;\n}\n");
     let reading = |text| [table, ("ledger/src/fees.rs", text)];
     crate::passes(unread, &reading("working.parameter(Parameter::Fee)"));

@@ -1,12 +1,14 @@
-//! What can be set must count for something.
+//! Lint: every node setting must have an effect.
 
 use crate::mask::mask;
 use crate::tree::Tree;
 
 const TABLE: &str = "node/config/src/schema.rs";
 
-/// Settings of a node that no code reads. This knows no types: a field counts as read from its section's name or from `settings`,
-/// and from `self` in a file that defines settings.
+/// Finds node settings that no code reads.
+///
+/// The check is textual. A field counts as read if it is accessed through its section name or `settings`, or through
+/// `self` in a file that defines settings.
 pub(crate) fn unread(tree: &Tree) -> Vec<String> {
     let is_source = |path: &str| (path.starts_with("node/") || path.starts_with("cli/")) && !path.contains("tests");
     let sources: Vec<String> =
@@ -25,11 +27,11 @@ pub(crate) fn unread(tree: &Tree) -> Vec<String> {
     let keys =
         table.split(" key(").filter_map(|row| row.trim_start().strip_prefix('"')?.split('"').next()?.split_once('.'));
     let unread = keys.filter(|(section, field)| !is_read(section, field));
-    unread.map(|(section, field)| format!("{TABLE}: nothing reads {section}.{field}")).collect()
+    unread.map(|(section, field)| format!("{TABLE}: no code reads the setting {section}.{field}")).collect()
 }
 
 #[test]
-fn a_setting_that_nothing_reads_is_found() {
+fn finds_unread_setting() {
     let table = (TABLE, "    key(\n        \"node.region\", Kind::Region),");
     crate::passes(unread, &[table, ("node/src/a.rs", "config.node.region.parse()")]);
     crate::finds(unread, &[table, ("node/src/a.rs", "self.region; node.region_x; // node.region")], "node.region");

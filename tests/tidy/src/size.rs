@@ -1,4 +1,4 @@
-//! How long files and functions may be.
+//! Lints for the length of files and functions.
 
 use crate::mask::mask;
 use crate::tree::Tree;
@@ -6,30 +6,30 @@ use crate::tree::Tree;
 const FILE_LINES_MAX: usize = 500;
 const FUNCTION_LINES_MAX: usize = 70;
 
-/// Source files of more than 500 lines, those of the page included.
+/// Finds source files of more than 500 lines, including those of the dashboard.
 pub(crate) fn files(tree: &Tree) -> Vec<String> {
     [".rs", ".js", ".css"]
         .into_iter()
         .flat_map(|ending| tree.ending(ending))
         .filter(|(_, text)| text.lines().count() > FILE_LINES_MAX)
-        .map(|(path, text)| format!("{path}: {} lines, at most {FILE_LINES_MAX}", text.lines().count()))
+        .map(|(path, text)| format!("{path}: {} lines, limit is {FILE_LINES_MAX}", text.lines().count()))
         .collect()
 }
 
-/// Functions of more than 70 lines, from the line of `fn` to the closing brace.
+/// Finds functions of more than 70 lines, counted from `fn` to the closing brace.
 pub(crate) fn functions(tree: &Tree) -> Vec<String> {
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in tree.ending(".rs") {
         for (name, line, lines) in bodies(&mask(text)) {
             if lines > FUNCTION_LINES_MAX {
-                breaches.push(format!("{path}:{line}: fn {name} has {lines} lines, at most {FUNCTION_LINES_MAX}"));
+                violations.push(format!("{path}:{line}: fn {name} has {lines} lines, limit is {FUNCTION_LINES_MAX}"));
             }
         }
     }
-    breaches
+    violations
 }
 
-/// Name, first line and number of lines of every function that has a body.
+/// Returns the name, first line and line count of every function that has a body.
 fn bodies(masked: &str) -> Vec<(&str, usize, usize)> {
     let mut found = Vec::new();
     for (at, _) in masked.match_indices("fn ") {
@@ -46,7 +46,8 @@ fn bodies(masked: &str) -> Vec<(&str, usize, usize)> {
     found
 }
 
-/// Where the body of the function that starts here ends; none for a declaration.
+/// Returns the offset of the closing brace of the function that starts the text. Returns `None` if the function has no
+/// body.
 fn body_end(function: &str) -> Option<usize> {
     let (mut braces, mut brackets) = (0usize, 0usize);
     for (at, c) in function.char_indices() {
@@ -64,7 +65,7 @@ fn body_end(function: &str) -> Option<usize> {
 }
 
 #[test]
-fn a_long_file_is_found() {
+fn finds_long_file() {
     for path in ["a/src/lib.rs", "a/page/main.js"] {
         crate::finds(files, &[(path, &"\n".repeat(501))], "501 lines");
     }
@@ -72,7 +73,7 @@ fn a_long_file_is_found() {
 }
 
 #[test]
-fn a_long_function_is_found() {
+fn finds_long_function() {
     let function = |lines: usize| {
         format!("trait A {{ fn short(x: [u8; 3]); }}\nfn long<F: Fn(u8)>() {{{}}}\n", "\n".repeat(lines - 1))
     };

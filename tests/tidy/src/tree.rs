@@ -1,21 +1,22 @@
-//! The repository as a map from path to text.
+//! The repository as a map from file path to contents.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Every file by its path from the top, with `/` between folders; a file that is not UTF-8 has an empty text.
+/// Maps each file's `/`-separated path, relative to the repository root, to its contents. Files that are not UTF-8 have
+/// empty contents.
 pub(crate) struct Tree {
     pub(crate) files: BTreeMap<String, String>,
 }
 
 impl Tree {
-    /// A tree of planted files.
+    /// Creates a tree from the given files, for testing a rule.
     pub(crate) fn of(files: &[(&str, &str)]) -> Self {
         Self { files: files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect() }
     }
 
-    /// The repository this test was built from.
+    /// Reads the repository that this test was built from.
     pub(crate) fn of_repository() -> Self {
         let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut files = BTreeMap::new();
@@ -23,7 +24,7 @@ impl Tree {
         Self { files }
     }
 
-    /// Paths and texts of the files with this ending.
+    /// Returns the path and contents of each file whose path ends with `ending`.
     pub(crate) fn ending<'a>(&'a self, ending: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.files.iter().filter(move |(path, _)| path.ends_with(ending)).map(|(path, text)| (&**path, &**text))
     }
@@ -35,7 +36,7 @@ fn walk(folder: &Path, prefix: &str, files: &mut BTreeMap<String, String>) {
         let name = entry.file_name().into_string().expect("file names are UTF-8");
         let path = format!("{prefix}{name}");
         if entry.path().is_dir() {
-            // `.git` is a folder in a clone and a file in a work tree; `target` is cargo's.
+            // `.git` is a directory in a clone and a file in a worktree. `target` is cargo's output.
             if !matches!(name.as_str(), ".git" | "target") {
                 walk(&entry.path(), &format!("{path}/"), files);
             }

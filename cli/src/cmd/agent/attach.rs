@@ -1,4 +1,4 @@
-//! `mesh30k agent attach`: declares the agent, serves its slots, and detaches it at the end.
+//! `mesh30k agent attach`: registers an agent, runs its tasks, and detaches the agent on exit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,81 +9,83 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{ArgGroup, Args};
 use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
-use mesh30k_api::client::ApiClient;
-use mesh30k_core::attached::{AgentName, NAME_BYTES_MAX, Skill};
-use mesh30k_core::registry::EnergySource;
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{SpanMs, Uftns};
+use mesh30k_membership_core::agent_state::EnergySource;
+use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
+use mesh30k_types::skill::Skill;
 
-use super::attempt::Door;
+use super::attempt::Backend;
 use super::model::{Model, short_name};
 use super::person::Person;
 use super::program::Program;
 use super::resident::Resident;
 use super::serve::Server;
-use super::{detach, tell, trial};
+use super::{detach, print_answer, trial};
 use crate::exit::UsageError;
 use crate::output::{line, note};
 use crate::session::Session;
 
-/// After so long a silence of this process its work goes elsewhere.
+/// Lease duration. If this process sends no heartbeat for this long, the node reassigns the agent's work.
 const LEASE_MS: u64 = 15_000;
-/// Who types requests by hand sends no beats.
+/// Lease duration with `--manual`. It is long because a user who calls the API by hand sends no heartbeats.
 const MANUAL_LEASE_MS: u64 = 600_000;
-/// How long the ledger may take to register an agent.
+/// Timeout for registering an agent on the ledger.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Who is attached, and on which terms.
+/// Arguments of `mesh30k agent attach`.
 #[derive(Args)]
-#[command(group(ArgGroup::new("door").required(true).args(["program", "model", "person", "manual"])))]
+#[command(group(ArgGroup::new("backend").required(true).args(["program", "model", "person", "manual"])))]
 pub(crate) struct Attach {
-    /// What it is called; agents of one name on several nodes share their tasks.
+    /// Agent name; agents with the same name on different nodes share tasks.
     #[arg(required_unless_present_any = ["model", "person"])]
     name: Option<AgentName>,
-    /// The program and its arguments.
+    /// The program to run, and its arguments.
     #[arg(last = true)]
     program: Vec<String>,
-    /// The program stays and speaks the work API, as the SDK does; it is started again when it ends.
+    /// Keep the program running, and restart it if it exits. The program must fetch its tasks from the node's work API,
+    /// for example with the Python SDK.
     #[arg(long, conflicts_with_all = ["model", "person", "manual", "timeout"])]
     resident: bool,
-    /// A model of Ollama, llama.cpp or vLLM on this machine.
+    /// Attach a model served by Ollama, llama.cpp or vLLM on this machine.
     #[arg(long)]
     model: Option<String>,
-    /// Where the model's server is, if not at its usual port.
+    /// URL of the model server, if it is not on its default port.
     #[arg(long, value_name = "URL", requires = "model")]
     server: Option<String>,
-    /// You, answering in this terminal.
+    /// Attach yourself as a human agent with this name, and answer tasks in this terminal.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "slots"])]
     person: Option<AgentName>,
-    /// Only print a token, for a program that speaks the work API itself.
+    /// Print the agent's token without starting a program. Use this if your program calls the work API directly.
     #[arg(long)]
     manual: bool,
-    /// run, infer or review; that of a program, a model or a person when not given.
+    /// Skill to offer: run, infer or review [default: run for a program, infer for a model, review for a person]
     #[arg(long)]
     skill: Option<Skill>,
-    /// For a task; of the skill infer, for 1,000 tokens.
+    /// Price per task, or per 1,000 tokens if the skill is `infer`.
     #[arg(long, value_name = "FTNS", default_value = "0.01")]
     price: Uftns,
-    /// Tasks at a time.
+    /// Maximum number of concurrent tasks.
     #[arg(long, default_value_t = 1)]
     slots: u16,
-    /// Give up on a task after so long.
+    /// Timeout for each task.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=604_800))]
     timeout: u64,
-    /// What feeds the machine: grid, solar, wind, hydro or nuclear.
+    /// Energy source of this machine: grid, solar, wind, hydro or nuclear.
     #[arg(long, default_value = "grid", value_parser = energy_source)]
     energy: EnergySource,
-    /// The input of its trial.
+    /// Input for the trial task.
     #[arg(long, value_name = "TEXT", default_value = "Say hello in five words.")]
     trial: String,
-    /// Do not try it.
+    /// Skip the trial task.
     #[arg(long, conflicts_with_all = ["trial", "key"])]
     no_trial: bool,
-    /// The key that pays for the trial; alice on a local testnet, else nobody.
+    /// Key that pays for the trial task [default: alice on a local testnet; otherwise the trial is unpaid]
     #[arg(long)]
     key: Option<String>,
 }
 
-/// Why serving ends.
+/// The reason why the agent stopped serving.
 enum End {
     Signal,
     Detached,
@@ -94,7 +96,7 @@ fn energy_source(word: &str) -> Result<EnergySource, serde_json::Error> {
     serde_json::from_value(word.into())
 }
 
-/// A line for people, which is not to come between JSON.
+/// Prints a status line: to stdout normally, and to stderr with `--json` so that stdout stays valid JSON.
 pub(super) fn say(session: &Session, text: String) {
     if session.wants_json() { note(text) } else { line(text) }
 }
@@ -104,22 +106,22 @@ impl Attach {
         let (client, declared) = (session.client()?, self.declaration()?);
         let (name, timeout) = (declared.name, Duration::from_secs(self.timeout));
         let owner = ApiClient::with_timeout(client.base(), timeout + REGISTER_TIMEOUT).as_owner()?;
-        let door = self.door(session, timeout)?;
+        let backend = self.backend(session, timeout)?;
         let attached: AttachAnswer = owner.post("/v1/agents", &declared)?;
         let row: AttachedRow = owner.get(&format!("/v1/agents/{name}"))?;
-        let Some(door) = door else {
+        let Some(backend) = backend else {
             trial::wait_listed(&owner, &row)?;
             let exports = format!("export MESH30K_API={} TOKEN={}", client.base(), attached.token);
-            return tell(session, attached, |_| line(exports));
+            return print_answer(session, attached, |_| line(exports));
         };
         let server = Arc::new(Server {
             client: client.with_token(&attached.token),
-            door,
+            backend,
             limit: SpanMs(self.timeout * 1_000),
-            is_telling: AtomicBool::new(false),
-            is_leaving: AtomicBool::new(false),
+            prints_results: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
         });
-        // The first end counts.
+        // Only the first stop reason is kept.
         let (end, ends) = sync_channel(1);
         crate::signal::on_signal(end.clone(), End::Signal)?;
         let resident = self.program().filter(|_| self.resident);
@@ -127,14 +129,14 @@ impl Attach {
         thread::spawn(move || {
             let (session, owner, server, end) = shared;
             match self.introduce(&session, &owner, &row) {
-                Ok(()) => server.is_telling.store(true, Ordering::Relaxed),
+                Ok(()) => server.prints_results.store(true, Ordering::Relaxed),
                 Err(error) => drop(end.try_send(End::Failed(error))),
             }
         });
         let (why, is_detached) = thread::scope(|scope| {
             if let Some(program) = &resident {
                 scope.spawn(|| {
-                    let it = Resident::new(program, owner.base(), &attached.token, declared.slots, &server.is_leaving);
+                    let it = Resident::new(program, owner.base(), &attached.token, declared.slots, &server.is_stopping);
                     drop(end.try_send(it.supervise().map_or_else(End::Failed, |()| End::Detached)));
                 });
             } else {
@@ -146,12 +148,13 @@ impl Attach {
                 }
             }
             let why = ends.recv().unwrap_or(End::Signal);
-            server.is_leaving.store(true, Ordering::Relaxed);
-            // Once detached, the name may be another program's.
+            server.is_stopping.store(true, Ordering::Relaxed);
+            // Do not detach twice: after the first detach, another program may have attached under the same name.
             let is_detached = matches!(why, End::Detached) || detach(&owner, name).is_ok();
             (why, is_detached)
         });
-        // Only now that its programs are dead: where nobody reads any more, printing ends this process.
+        // Print only after the child processes have exited. Writing to a closed stdout terminates this process, which
+        // would skip their cleanup.
         if is_detached {
             say(session, format!("{name} is detached"));
         }
@@ -172,8 +175,12 @@ impl Attach {
         let name = self.name.or(self.person).or(of_model);
         let usual = self.model.as_ref().map(|_| Skill::Infer).or(self.person.map(|_| Skill::Review));
         Ok(Declaration {
-            name: name
-                .ok_or_else(|| UsageError("give it a name: mesh30k agent attach NAME --model MODEL".to_owned()))?,
+            name: name.ok_or_else(|| {
+                UsageError(
+                    "cannot derive an agent name from the model; use: mesh30k agent attach NAME --model MODEL"
+                        .to_owned(),
+                )
+            })?,
             skill: self.skill.or(usual).unwrap_or_default(),
             price_uftns: self.price,
             slots: self.slots,
@@ -182,7 +189,7 @@ impl Attach {
         })
     }
 
-    fn door(&self, session: &Session, timeout: Duration) -> Result<Option<Box<dyn Door>>> {
+    fn backend(&self, session: &Session, timeout: Duration) -> Result<Option<Box<dyn Backend>>> {
         if let Some(wanted) = &self.model {
             let model = Model::find(wanted, self.server.as_deref(), timeout)?;
             say(session, format!("{wanted} is served at {}", model.server));
@@ -201,12 +208,13 @@ impl Attach {
         trial::wait_listed(owner, row)?;
         if !self.no_trial {
             trial::run(session, owner, row, &self.trial, self.key.as_deref())?;
-            // A resident program may act at T, and would take a rehearsal for the real thing.
+            // Skip the trial event for a `--resident` program. The program would treat the event as real and could
+            // cause side effects.
             if !self.resident {
-                trial::rehearse(session, owner, row, &self.trial);
+                trial::run_trial_event(session, owner, row, &self.trial);
             }
         }
-        tell(session, row, |_| {
+        print_answer(session, row, |_| {
             line(format!("{name} is ready until Ctrl-C. In another terminal:"));
             let key = trial::demo_key(session).unwrap_or("KEY");
             line(format!("  mesh30k task run {name} --text \"...\" --key {key}"));

@@ -1,4 +1,4 @@
-//! One attempt at a piece of work: what the thread that works shares with the one that renews its lease.
+//! One attempt to run a job. The worker thread and the lease renewal thread share its state.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -6,24 +6,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_api::work::{DoneRequest, FailRequest};
-use mesh30k_core::attached::Offer;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::attached::Offer;
 
-/// How soon it is noticed that work is called off.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Bytes of log between two beats; the last ones are kept.
+/// Polling interval for cancellation.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum log bytes buffered between two heartbeats. The oldest bytes are dropped first.
 const LOG_BYTES_MAX: usize = 8 << 10;
 
 pub(super) type Answer = Result<DoneRequest, FailRequest>;
 
-/// A way to have work done outside the node.
-pub(super) trait Door: Send + Sync {
-    /// Does the work. It waits only by [`Attempt::wait`], and leaves nothing running.
+/// A backend that executes work outside the node: a program, a model or a person.
+pub(super) trait Backend: Send + Sync {
+    /// Executes the job. Implementations may block only in [`Attempt::wait`]. They must stop all their background work
+    /// before returning.
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer;
 }
 
-/// Clones are the same.
+/// A handle to a running attempt. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Attempt {
     begun: TimeMs,
@@ -33,13 +34,13 @@ pub(super) struct Attempt {
     state: Arc<Mutex<String>>,
 }
 
-/// A failure of this agent: another may fare better.
-pub(super) fn broke(reason: impl Into<String>) -> FailRequest {
+/// Returns a retryable failure: this agent failed, but another may succeed.
+pub(super) fn retryable_failure(reason: impl Into<String>) -> FailRequest {
     FailRequest { reason: reason.into(), retry: true }
 }
 
-/// A failure that the input would bring about anywhere.
-pub(super) fn refused(reason: impl Into<String>) -> FailRequest {
+/// Returns a permanent failure: the input would fail on any agent.
+pub(super) fn permanent_failure(reason: impl Into<String>) -> FailRequest {
     FailRequest { reason: reason.into(), retry: false }
 }
 
@@ -48,7 +49,7 @@ impl Attempt {
         Self { begun: monotonic(), limit, is_over: Arc::default(), log: Arc::default(), state: Arc::default() }
     }
 
-    /// The agent's state: as the work came with it, until a door changes it.
+    /// Locks the agent's saved state. The node sends the initial value with the job, and the backend may change it.
     pub(super) fn state(&self) -> MutexGuard<'_, String> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -61,19 +62,21 @@ impl Attempt {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// The next message, unless the work is called off or out of time first.
+    /// Waits for the next message. Fails if the work is cancelled or times out first.
     pub(super) fn wait<T>(&self, messages: &Receiver<T>) -> Result<T, FailRequest> {
         while !self.is_over() {
-            match messages.recv_timeout(LOOK_EVERY) {
+            match messages.recv_timeout(POLL_INTERVAL) {
                 Ok(message) => return Ok(message),
-                Err(RecvTimeoutError::Disconnected) => return Err(broke("nobody is there to answer")),
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(retryable_failure("the agent stopped without answering"));
+                }
                 Err(RecvTimeoutError::Timeout) if monotonic().since_ms(self.begun) >= self.limit.0 => {
-                    return Err(broke(format!("no answer within {}", self.limit)));
+                    return Err(retryable_failure(format!("no answer within {}", self.limit)));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
             }
         }
-        Err(broke("the work was called off"))
+        Err(retryable_failure("the work was cancelled"))
     }
 
     pub(super) fn log(&self, bytes: &[u8]) {
@@ -89,11 +92,11 @@ impl Attempt {
     }
 }
 
-/// What a door answers to `input`: the output, or the reason and whether to try elsewhere.
+/// Runs `input` on a backend and returns the output. On failure, returns `(reason, is_retryable)`.
 #[cfg(test)]
-pub(super) fn ask(door: &dyn Door, input: &str, limit_ms: u64) -> Result<String, (String, bool)> {
+pub(super) fn ask(backend: &dyn Backend, input: &str, limit_ms: u64) -> Result<String, (String, bool)> {
     let offer =
-        Offer::new(mesh30k_core::attached::OfferKind::Task, mesh30k_ledger::types::Hash::ZERO, input.to_owned());
-    let answer = door.answer(&offer, &Attempt::begin(SpanMs(limit_ms)));
+        Offer::new(mesh30k_tasks_core::attached::OfferKind::Task, mesh30k_ledger::types::Hash::ZERO, input.to_owned());
+    let answer = backend.answer(&offer, &Attempt::begin(SpanMs(limit_ms)));
     answer.map(|done| done.output).map_err(|failed| (failed.reason, failed.retry))
 }

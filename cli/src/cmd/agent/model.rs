@@ -1,4 +1,4 @@
-//! A language model as an agent, at any server that speaks the chat API of OpenAI.
+//! Language model backend, for any server that implements the OpenAI chat completions API.
 
 use std::io::{BufRead, BufReader};
 use std::sync::mpsc::sync_channel;
@@ -6,21 +6,21 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use mesh30k_api::client::direct_if_local;
 use mesh30k_api::work::DoneRequest;
-use mesh30k_core::attached::{OUTPUT_BYTES_MAX, Offer};
+use mesh30k_client::bypass_proxy_if_local;
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use serde_json::{Value, json};
 
-use super::attempt::{Answer, Attempt, Door, broke, refused};
+use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure};
 
-/// Where Ollama, llama.cpp and vLLM listen unless told otherwise.
-const USUAL_SERVERS: [&str; 3] = ["http://127.0.0.1:11434", "http://127.0.0.1:8080", "http://127.0.0.1:8000"];
+/// Default addresses of Ollama, llama.cpp and vLLM.
+const DEFAULT_SERVERS: [&str; 3] = ["http://127.0.0.1:11434", "http://127.0.0.1:8080", "http://127.0.0.1:8000"];
 const FIND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Tokens of an answer, at most.
+/// Maximum number of tokens in a response.
 const TOKENS_MAX: u64 = 4_096;
-/// Bytes of a stream, at most: each token comes in an envelope of some hundred.
+/// Maximum size of a response stream. Each token is wrapped in a few hundred bytes of JSON.
 const STREAM_BYTES_MAX: u64 = 8 << 20;
-/// All that a requester may set beside messages and length.
+/// The only parameters that a requester may set, apart from `messages` and `max_tokens`.
 const SETTINGS: [&str; 4] = ["temperature", "top_p", "stop", "seed"];
 
 #[derive(Clone)]
@@ -31,10 +31,10 @@ pub(super) struct Model {
 }
 
 impl Model {
-    /// Looks for the model at the server that is named, else at the usual ones.
+    /// Looks for the model on `server`, or on the default servers if none is given.
     pub(super) fn find(wanted: &str, server: Option<&str>, timeout: Duration) -> Result<Self> {
         let servers =
-            server.map_or(USUAL_SERVERS.to_vec(), |url| vec![url.trim_end_matches('/').trim_end_matches("/v1")]);
+            server.map_or(DEFAULT_SERVERS.to_vec(), |url| vec![url.trim_end_matches('/').trim_end_matches("/v1")]);
         let mut others = Vec::new();
         for server in &servers {
             let listed = http(server, FIND_TIMEOUT).get(format!("{server}/v1/models")).call();
@@ -47,12 +47,13 @@ impl Model {
             }
         }
         if others.is_empty() {
-            bail!("no model is served at {}; start a server, or name it with --server", servers.join(", "));
+            bail!("found no model server at {}; start one, or pass its URL with --server", servers.join(", "));
         }
-        bail!("no model is called {wanted}; there are {}", others.join(", "))
+        bail!("model {wanted} not found; available models: {}", others.join(", "))
     }
 
-    /// Only texts are passed on: a server would fetch the address of a picture for any stranger.
+    /// Builds the chat request from text content only. Forwarding image URLs would allow server-side request forgery
+    /// (SSRF).
     fn request(&self, input: &str) -> Value {
         let chat = serde_json::from_str::<Value>(input).ok().filter(|chat| chat["messages"].is_array());
         let chat = chat.unwrap_or_else(|| json!({ "messages": [{ "role": "user", "content": input }] }));
@@ -65,7 +66,7 @@ impl Model {
             "model": self.id,
             "messages": messages.collect::<Vec<_>>(),
             "max_tokens": chat["max_tokens"].as_u64().unwrap_or(TOKENS_MAX).clamp(1, TOKENS_MAX),
-            // A server stops writing when its stream is closed.
+            // Streaming allows cancellation: the server stops generating when the stream is closed.
             "stream": true,
             "stream_options": { "include_usage": true },
         });
@@ -78,28 +79,30 @@ impl Model {
     fn complete(&self, request: &Value, attempt: &Attempt) -> Answer {
         match self.http.post(format!("{}/v1/chat/completions", self.server)).send_json(request) {
             Ok(answer) => read_stream(BufReader::new(answer.into_body().into_reader()), attempt),
-            Err(ureq::Error::StatusCode(400)) => Err(refused("its model server refuses this input; is it too long?")),
-            Err(error) => Err(broke(format!("its model server failed: {error}"))),
+            Err(ureq::Error::StatusCode(400)) => {
+                Err(permanent_failure("the model server rejected the input (HTTP 400); it may be too long"))
+            }
+            Err(error) => Err(retryable_failure(format!("the model server failed: {error}"))),
         }
     }
 }
 
-impl Door for Model {
+impl Backend for Model {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
-        let (tell, answers) = sync_channel(1);
+        let (sender, answers) = sync_channel(1);
         let (model, request, shared) = (self.clone(), self.request(&offer.input), attempt.clone());
-        thread::spawn(move || tell.send(model.complete(&request, &shared)));
+        thread::spawn(move || sender.send(model.complete(&request, &shared)));
         attempt.wait(&answers)?
     }
 }
 
-/// A model's name without what servers put around it.
+/// Strips the directory, `.gguf` and `:latest` from a model name.
 pub(super) fn short_name(id: &str) -> &str {
     id.rsplit('/').next().unwrap_or(id).trim_end_matches(".gguf").trim_end_matches(":latest")
 }
 
 fn http(server: &str, timeout: Duration) -> ureq::Agent {
-    direct_if_local(server, ureq::Agent::config_builder()).timeout_global(Some(timeout)).build().into()
+    bypass_proxy_if_local(server, ureq::Agent::config_builder()).timeout_global(Some(timeout)).build().into()
 }
 
 fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
@@ -107,7 +110,11 @@ fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
     for line in stream.take(STREAM_BYTES_MAX).lines().map_while(Result::ok) {
         let Some(data) = line.strip_prefix("data:").map(str::trim) else { continue };
         if data == "[DONE]" {
-            return if done.output.is_empty() { Err(broke("its model said nothing")) } else { Ok(done) };
+            return if done.output.is_empty() {
+                Err(retryable_failure("the model returned an empty response"))
+            } else {
+                Ok(done)
+            };
         }
         let chunk: Value = serde_json::from_str(data).unwrap_or_default();
         done.output.push_str(chunk["choices"][0]["delta"]["content"].as_str().unwrap_or_default());
@@ -116,7 +123,7 @@ fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
             break;
         }
     }
-    Err(broke("its model server did not bring the answer to an end"))
+    Err(retryable_failure("the model server's response is incomplete"))
 }
 
 #[cfg(test)]
@@ -134,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stream_that_ends_well_is_an_answer() {
+    fn accepts_only_complete_streams() {
         let attempt = Attempt::begin(SpanMs(60_000));
         let usage = "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":3,\"completion_tokens\":2}}\n";
         let done = read_stream([WORD, WORD, usage, "data: [DONE]\n"].concat().as_bytes(), &attempt).unwrap();
@@ -147,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_requester_chooses_neither_the_model_nor_what_its_server_fetches() {
+    fn requester_cannot_set_model_or_image_urls() {
         let content = json!([{ "text": "hi" }, { "image_url": { "url": "http://10.0.0.1" } }]);
         let chat = json!({ "model": "other", "max_tokens": 99_999, "seed": 7, "messages": [{ "role": "user", "content": content }] });
         let mut plain = vanished().request("hi");

@@ -1,4 +1,4 @@
-//! Any program as an agent: started for each piece of work, which it reads on stdin and answers on stdout.
+//! Subprocess backend: runs a program once per job, with the input on stdin and the result on stdout.
 
 use std::io::{self, Read, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -7,18 +7,18 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
 use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX};
-use mesh30k_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
 use mesh30k_runtime::supervise::die_with_parent;
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
-use super::attempt::{Answer, Attempt, Door, broke, refused};
+use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure};
 use super::state_file::StateFile;
 use crate::cmd::mcp::TOKEN_VARIABLE;
 
-/// The same for the same work, so that a program can have its effects once.
+/// Environment variable that holds the job's idempotency key. The key stays the same across retries.
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
-/// Names the file with its state.
+/// Environment variable with the path of the agent's state file.
 const STATE_VARIABLE: &str = "MESH30K_WORK_STATE";
 
 pub(super) struct Program {
@@ -26,14 +26,14 @@ pub(super) struct Program {
     pub(super) arguments: Vec<String>,
 }
 
-/// What a program left that ended by itself.
+/// The result of a program run that was not cancelled.
 struct Run {
     status: ExitStatus,
     printed: Vec<u8>,
     state: StateFile,
 }
 
-/// Each comes once, in any order.
+/// A notification that the process exited or that an output pipe closed. Each occurs once per run, in any order.
 enum Ended {
     Process,
     Stdout(io::Result<Vec<u8>>),
@@ -42,30 +42,34 @@ enum Ended {
 
 const ENDS: usize = 3;
 
-impl Door for Program {
+impl Backend for Program {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
         let mut run = self.run(offer, attempt)?;
-        // Once: an input that kills it each time is better off with another agent.
+        // Retry only once. If the input crashes the program every time, another agent should try it.
         if run.status.code().is_none() {
-            attempt.log(format!("its program was ended by {}, and is started again\n", run.status).as_bytes());
+            attempt.log(format!("the program was terminated by {}; restarting it\n", run.status).as_bytes());
             run = self.run(offer, attempt)?;
         }
         let Run { status, printed, state } = run;
         let output = match (status.code(), String::from_utf8(printed)) {
-            (None, _) => Err(broke(format!("its program was ended by {status}"))),
-            (Some(0), Ok(output)) if output.is_empty() => Err(refused("its program printed nothing")),
-            (Some(0), output) => output.map_err(|_| refused("its program printed what is no UTF-8 text")),
-            (Some(code), _) => Err(refused(format!("its program ended with code {code}"))),
+            (None, _) => Err(retryable_failure(format!("the program was terminated by {status}"))),
+            (Some(0), Ok(output)) if output.is_empty() => Err(permanent_failure("the program printed nothing")),
+            (Some(0), output) => output.map_err(|_| permanent_failure("the program's output is not valid UTF-8")),
+            (Some(code), _) => Err(permanent_failure(format!("the program exited with code {code}"))),
         }?;
-        let unfit =
-            |_| broke(format!("its program left no UTF-8 text of at most {STATE_BYTES_MAX} bytes as its state"));
+        let unfit = |_| {
+            retryable_failure(format!("the program's state file must be UTF-8 text of at most {STATE_BYTES_MAX} bytes"))
+        };
         *attempt.state() = state.read().map_err(unfit)?;
         Ok(DoneRequest { output: output.trim_end_matches('\n').to_owned(), usage: None })
     }
 }
 
 impl Program {
-    /// In a group of its own, so that what it forks ends with it. It dies with the thread that starts it, however that ends.
+    /// Builds the command that starts the program.
+    ///
+    /// The program gets its own process group, so that its child processes can be killed with it. The program is also
+    /// killed when the spawning thread exits for any reason.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
         command.args(&self.arguments).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
@@ -75,28 +79,32 @@ impl Program {
 
     fn run(&self, offer: &Offer, attempt: &Attempt) -> Result<Run, FailRequest> {
         let state = StateFile::create(&attempt.state());
-        let state = state.map_err(|error| broke(format!("its state can't be written to a temporary file: {error}")))?;
+        let state = state.map_err(|error| {
+            retryable_failure(format!("cannot write the agent's state to a temporary file: {error}"))
+        })?;
         let mut command = self.command();
         command.env(KEY_VARIABLE, offer.key.to_string()).env(STATE_VARIABLE, state.path());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| broke(format!("its program can't be started: {error}")))?;
+        let mut child =
+            command.spawn().map_err(|error| retryable_failure(format!("cannot start the program: {error}")))?;
         let ends = watch(&mut child, offer.input.clone(), attempt.clone());
         let printed = collect(&mut child, &ends, attempt);
         kill(&mut child);
-        let status = child.wait().map_err(|error| broke(format!("its program can't be waited for: {error}")))?;
+        let status =
+            child.wait().map_err(|error| retryable_failure(format!("cannot wait for the program: {error}")))?;
         Ok(Run { status, printed: printed?, state })
     }
 }
 
-/// A thread for each pipe: a program may fill any of them while another is waited for.
+/// Spawns one thread per pipe. A single thread could deadlock by waiting on one pipe while the program fills another.
 fn watch(child: &mut Child, input: String, attempt: Attempt) -> Receiver<Ended> {
-    let (tell, ends) = sync_channel(ENDS);
+    let (sender, ends) = sync_channel(ENDS);
     let (Some(mut stdin), Some(stdout), Some(mut stderr)) =
         (child.stdin.take(), child.stdout.take(), child.stderr.take())
     else {
         return ends;
     };
-    let (pid, tell_stdout, tell_stderr) = (Pid::from_child(child), tell.clone(), tell.clone());
+    let (pid, tell_stdout, tell_stderr) = (Pid::from_child(child), sender.clone(), sender.clone());
     thread::spawn(move || stdin.write_all(input.as_bytes()));
     thread::spawn(move || {
         let mut bytes = Vec::new();
@@ -111,9 +119,9 @@ fn watch(child: &mut Child, input: String, attempt: Attempt) -> Receiver<Ended> 
         tell_stderr.send(Ended::Stderr)
     });
     thread::spawn(move || {
-        // Not reaped yet, so that the number of its group can't become somebody else's.
+        // Do not reap the child yet, so that its process group ID cannot be reused.
         let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
-        tell.send(Ended::Process)
+        sender.send(Ended::Process)
     });
     ends
 }
@@ -124,19 +132,20 @@ fn collect(child: &mut Child, ends: &Receiver<Ended>, attempt: &Attempt) -> Resu
         match attempt.wait(ends)? {
             Ended::Process => kill(child),
             Ended::Stdout(read) => {
-                printed = read.map_err(|error| broke(format!("its output can't be read: {error}")))?
+                printed =
+                    read.map_err(|error| retryable_failure(format!("cannot read the program's output: {error}")))?
             }
             Ended::Stderr => {}
         }
         if printed.len() > OUTPUT_BYTES_MAX {
-            return Err(refused(format!("its program printed more than {OUTPUT_BYTES_MAX} bytes")));
+            return Err(permanent_failure(format!("the program printed more than {OUTPUT_BYTES_MAX} bytes")));
         }
     }
     Ok(printed)
 }
 
 pub(super) fn kill(child: &mut Child) {
-    // Both fail only for what is gone already.
+    // Both calls fail only if the process has already exited.
     let _ = (kill_process_group(Pid::from_child(child), Signal::KILL), child.kill());
 }
 
@@ -150,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_ends_well_has_answered_whatever_else_it_did() {
+    fn successful_exit_returns_stdout() {
         let input = "x".repeat(300_000);
         assert_eq!(ask(&shell("cat"), &input, 60_000).as_ref(), Ok(&input));
         for script in ["echo a", "printf a", "sleep 600 & echo a", "head -c 999999 /dev/zero >&2; echo a"] {
@@ -159,18 +168,18 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_killed_is_started_again_without_what_it_half_wrote() {
+    fn killed_program_restarts_with_original_state() {
         let home = tempfile::tempdir().unwrap();
         let script = "printf x >> $MESH30K_WORK_STATE; mkdir \"$(cat)/once\" && kill -9 $$; cat $MESH30K_WORK_STATE";
         assert_eq!(ask(&shell(script), home.path().to_str().unwrap(), 60_000), Ok("x".to_owned()));
     }
 
     #[test]
-    fn every_other_end_has_its_reason() {
+    fn failures_report_reason_and_retryability() {
         for (script, limit_ms, words, retry) in [
             ("yes; sleep 600", 60_000, "more than 524288 bytes", false),
             ("true", 60_000, "printed nothing", false),
-            ("printf '\\303'", 60_000, "no UTF-8", false),
+            ("printf '\\303'", 60_000, "not valid UTF-8", false),
             ("head -c 1048577 /dev/zero > $MESH30K_WORK_STATE; echo a", 60_000, "1048576 bytes", true),
             ("echo a; exit 3", 60_000, "code 3", false),
             ("printf hal; kill -9 $$", 60_000, "signal", true),

@@ -1,51 +1,54 @@
-//! The loop of one slot: ask the node for work, have it done while another thread renews the lease, answer.
+//! Worker loop: polls the node for a job, runs it and submits the result.
+//!
+//! A second thread renews the job's lease while it runs. An agent runs one loop per concurrent job.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::client::{ApiClient, ClientError};
-use mesh30k_api::work::{Accepted, Beat, Job, StateRequest};
+use mesh30k_api::work::{Accepted, HeartbeatRequest, Job, StateRequest};
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_terminal::millis;
 
-use super::attempt::{Answer, Attempt, Door, broke};
+use super::attempt::{Answer, Attempt, Backend, retryable_failure};
 use crate::output::note;
 
-/// Within the client's own patience.
+/// Long-poll route for the next job. Its `wait_ms` is shorter than the client's request timeout.
 const NEXT: &str = "/v1/work/next?wait_ms=25000";
-/// Far more often than a lease needs it: the answer to a beat is what tells of a freeze.
-const BEAT_EVERY: Duration = Duration::from_millis(500);
+/// Heartbeat interval. Heartbeat responses also notify the agent of freezes, so the interval is much shorter than the
+/// lease.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const DELIVERY_TRIES: usize = 3;
 
-/// What the slots of an agent share.
+/// State shared by all worker threads of an agent.
 pub(super) struct Server {
-    /// With the agent's token.
+    /// A client that authenticates with the agent's token.
     pub(super) client: ApiClient,
-    pub(super) door: Box<dyn Door>,
+    pub(super) backend: Box<dyn Backend>,
     pub(super) limit: SpanMs,
-    /// Set when the trial is over, which tells its own outcome.
-    pub(super) is_telling: AtomicBool,
-    pub(super) is_leaving: AtomicBool,
+    /// Whether to print each result. False during the trial task, which prints its own result.
+    pub(super) prints_results: AtomicBool,
+    pub(super) is_stopping: AtomicBool,
 }
 
 impl Server {
-    /// Serves until the agent is detached, through restarts of the node.
+    /// Serves work until the agent is detached. Survives restarts of the node.
     pub(super) fn serve(&self) {
-        let mut is_cut_off = false;
-        while !self.is_leaving.load(Ordering::Relaxed) {
+        let mut is_unreachable = false;
+        while !self.is_stopping.load(Ordering::Relaxed) {
             match self.client.post::<_, Option<Job>>(NEXT, &()) {
                 Ok(job) => {
-                    is_cut_off = false;
+                    is_unreachable = false;
                     job.iter().for_each(|job| self.work(job));
                 }
                 Err(ClientError::Refused(problem)) if problem.status == 401 => return,
                 Err(_) => {
-                    if !std::mem::replace(&mut is_cut_off, true) {
-                        note("The node does not answer; asking again until it does.");
+                    if !std::mem::replace(&mut is_unreachable, true) {
+                        note("The node is unreachable; retrying.");
                     }
                     thread::sleep(RETRY_PAUSE);
                 }
@@ -59,11 +62,12 @@ impl Server {
         let answer = thread::scope(|scope| {
             let (_working, ended) = sync_channel(0);
             scope.spawn(move || self.renew(job, attempt, &ended));
-            let done = self.door.answer(&job.offer, attempt)?;
+            let done = self.backend.answer(&job.offer, attempt)?;
             let state = std::mem::take(&mut *attempt.state());
             if state != job.state {
                 let kept = self.client.post(&format!("/v1/work/{}/state", job.lease), &StateRequest { state });
-                let Accepted {} = kept.map_err(|error| broke(format!("its state was not taken: {error}")))?;
+                let Accepted {} =
+                    kept.map_err(|error| retryable_failure(format!("cannot save the agent's state: {error}")))?;
             }
             Ok(done)
         });
@@ -71,26 +75,29 @@ impl Server {
         let said = match (deliver(&self.client, job, &answer), answer) {
             (_, Err(failed)) => format!("failed after {took}: {}", failed.reason),
             (Ok(_), Ok(_)) => format!("done in {took}"),
-            (Err(error), Ok(_)) => format!("done in {took}, and not taken: {error}"),
+            (Err(error), Ok(_)) => format!("done in {took}, but the node did not accept the result: {error}"),
         };
-        if self.is_telling.load(Ordering::Relaxed) {
+        if self.prints_results.load(Ordering::Relaxed) {
             note(format_args!("  {}  {said}", job.offer.key.short()));
         }
     }
 
-    /// A beat that fails is no lost lease. One that is refused is, and so is silence for all its length: the work is somebody else's then.
+    /// Sends heartbeats to renew the job's lease until the job ends.
+    ///
+    /// A failed heartbeat is retried. If the node refuses a heartbeat, or none succeeds for a whole lease duration, the
+    /// lease is lost and the attempt is cancelled.
     fn renew(&self, job: &Job, attempt: &Attempt, ended: &Receiver<()>) {
         let mut renewed = monotonic();
         loop {
-            let is_last = ended.recv_timeout(BEAT_EVERY) != Err(RecvTimeoutError::Timeout);
+            let is_last = ended.recv_timeout(HEARTBEAT_INTERVAL) != Err(RecvTimeoutError::Timeout);
             let log = attempt.take_log();
             log.lines().for_each(|line| note(format_args!("  | {line}")));
-            match self.client.post(&format!("/v1/work/{}/beat", job.lease), &Beat { log }) {
+            match self.client.post(&format!("/v1/work/{}/heartbeat", job.lease), &HeartbeatRequest { log }) {
                 Ok(Accepted {}) => renewed = monotonic(),
                 Err(ClientError::Refused(problem)) if problem.status < 500 => break,
                 Err(_) => {}
             }
-            if is_last || self.is_leaving.load(Ordering::Relaxed) || monotonic().since_ms(renewed) >= job.lease_ms {
+            if is_last || self.is_stopping.load(Ordering::Relaxed) || monotonic().since_ms(renewed) >= job.lease_ms {
                 break;
             }
         }
@@ -98,7 +105,7 @@ impl Server {
     }
 }
 
-/// Saying it again is harmless: a lease takes one answer.
+/// Submits the result, with retries. Retrying is safe, because the node accepts only one result per lease.
 fn deliver(client: &ApiClient, job: &Job, answer: &Answer) -> Result<Accepted, ClientError> {
     let post = || match answer {
         Ok(done) => client.post(&format!("/v1/work/{}/done", job.lease), done),

@@ -1,4 +1,4 @@
-//! An agent's state as a file, for one run of a program.
+//! A temporary file that holds an agent's state during one program run.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -9,12 +9,14 @@ use mesh30k_api::work::STATE_BYTES_MAX;
 
 use crate::files::read_text;
 
-/// In a folder of its own that only this user opens, so that the program may also replace it. Gone when dropped.
+/// Guard for the private temporary directory of the state file. Dropping it removes the directory.
+///
+/// A dedicated directory lets the program replace the file atomically with a rename.
 pub(super) struct StateFile(PathBuf);
 
 impl StateFile {
     pub(super) fn create(state: &str) -> Result<Self> {
-        let name = getrandom::u64().map_err(|error| anyhow!("no random name for a folder: {error}"))?;
+        let name = getrandom::u64().map_err(|error| anyhow!("cannot generate a random directory name: {error}"))?;
         let folder = std::env::temp_dir().join(format!("mesh30k-state-{name:016x}"));
         DirBuilder::new().mode(0o700).create(&folder)?;
         let file = Self(folder);
@@ -33,7 +35,7 @@ impl StateFile {
 
 impl Drop for StateFile {
     fn drop(&mut self) {
-        // What stays is the temporary folder's to clear.
+        // If removal fails, the operating system eventually cleans up its temporary directory.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

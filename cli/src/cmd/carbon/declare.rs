@@ -1,4 +1,4 @@
-//! `mesh30k carbon region | renewable`: what accounts say of themselves, and who attests it.
+//! `mesh30k carbon region | renewable`: self-declared account properties and their attestation.
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -9,74 +9,78 @@ use mesh30k_ledger::types::{Hash, Region};
 use crate::output::{json, line, percent};
 use crate::session::Session;
 
-/// Where an account is.
+/// Declare or attest an account's country.
 #[derive(Subcommand)]
 pub(crate) enum RegionCommand {
-    /// Say where you are; it counts once enough reviewers or oracles attest it, and what was attested before counts no more.
+    /// Declare your account's country.
+    ///
+    /// The declaration takes effect once a quorum of reviewers or oracles attests it. A new declaration invalidates
+    /// your previously attested country.
     #[command(after_help = "Example: mesh30k carbon region declare KE --evidence \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key alice")]
     Declare {
-        /// The country (ISO 3166 alpha-2).
+        /// Country code (ISO 3166 alpha-2).
         region: Region,
-        /// Hash of the document that shows it, for those who attest.
+        /// Hash of the supporting document, for attesters to check.
         #[arg(long)]
         evidence: Hash,
-        /// The key of the account.
+        /// Key of the account.
         #[arg(long)]
         key: String,
     },
-    /// Say, as reviewer or oracle, that an account is where it says.
+    /// Attest an account's declared country (reviewers and oracles only).
     #[command(after_help = "Example: mesh30k carbon region attest alice KE --key keys/account.key")]
     Attest {
-        /// An account (ftns1...) or the name of a key.
+        /// An account (ftns1...) or a key name.
         account: String,
-        /// The country it declared.
+        /// The country that the account declared.
         region: Region,
-        /// The key of a reviewer or an oracle.
+        /// Key of a reviewer or an oracle.
         #[arg(long)]
         key: String,
     },
-    /// What counts of what an account said of itself, and what waits.
+    /// Show an account's attested and pending declarations.
     #[command(after_help = "Example: mesh30k carbon region show alice")]
     Show {
-        /// An account (ftns1...) or the name of a key.
+        /// An account (ftns1...) or a key name.
         account: String,
     },
 }
 
-/// What share of a node's energy is renewable.
+/// Declare or attest a node's share of renewable energy.
 #[derive(Subcommand)]
 pub(crate) enum RenewableCommand {
-    /// Say what share of your node's energy is renewable. More counts once it is attested, less at once.
+    /// Declare your node's share of renewable energy; an increase needs attestation, a decrease applies at once.
     #[command(after_help = "Example: mesh30k carbon renewable declare 700000 --evidence \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key keys/account.key")]
     Declare {
-        /// On site or by contract, the grid's own share aside; parts per million.
+        /// Share of energy from on-site or contracted renewable sources, in parts per million; do not count renewables
+        /// in the grid mix.
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
         share_ppm: u32,
-        /// Hash of the contract or bill that shows it, for those who attest.
+        /// Hash of the supporting contract or bill, for attesters to check.
         #[arg(long)]
         evidence: Hash,
-        /// The key of the node's account.
+        /// Key of the node's account.
         #[arg(long)]
         key: String,
     },
-    /// Say, as reviewer or oracle, that a node's share is what its owner says.
+    /// Attest a node's declared renewable share (reviewers and oracles only).
     #[command(after_help = "Example: mesh30k carbon renewable attest alice 700000 --key bob")]
     Attest {
-        /// The account (ftns1...) of the node, or the name of a key.
+        /// The node's account (ftns1...) or a key name.
         account: String,
-        /// The share it declared, parts per million.
+        /// The declared share, in parts per million.
         #[arg(value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
         share_ppm: u32,
-        /// The key of a reviewer or an oracle.
+        /// Key of a reviewer or an oracle.
         #[arg(long)]
         key: String,
     },
-    /// What counts of what an account said of itself, and what waits.
+    /// Show an account's attested and pending declarations.
     #[command(after_help = "Example: mesh30k carbon renewable show keys/account.key")]
     Show {
-        /// An account (ftns1...) or the name of a key.
+        /// An account (ftns1...) or a key name.
         account: String,
     },
 }
@@ -129,8 +133,8 @@ fn show(session: &Session, account: &str) -> Result<()> {
         line(format!("  node {node}: {} of its energy counts as renewable", percent(share)));
     }
     for waiting in &answer.waiting {
-        let words = format!("{} of {} words", waiting.attested_by.len(), answer.needed);
-        line(format!("  waits: {} ({words}; evidence {})", waiting.what, waiting.evidence));
+        let words = format!("{} of {} attestations", waiting.attested_by.len(), answer.needed);
+        line(format!("  pending: {} ({words}; evidence {})", waiting.what, waiting.evidence));
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `mesh30k carbon signal | report-intensity | emergency`: what oracles and guardians say, and what follows from it.
+//! `mesh30k carbon signal | report-intensity | emergency`: reports from oracles and guardians, and the resulting
+//! emergencies.
 
 use mesh30k_api::carbon::{DrawRow, EmergencyRow, SignalRow};
 use mesh30k_ledger::operation::{
@@ -13,29 +14,30 @@ use crate::units;
 use anyhow::Result;
 use clap::Args;
 
-/// What is said of the kind of an emergency nobody named when it is lifted.
+/// Placeholder emergency kind for `--lift`. Used when the user gives no kind and the region has no signalled emergency.
 const UNNAMED: &str = "unnamed";
 
-/// One word that there is an emergency, or that it is over.
+/// Arguments of `mesh30k carbon signal`.
 #[derive(Args)]
 pub(crate) struct SignalArgs {
-    /// Where (ISO 3166 alpha-2).
+    /// Country code (ISO 3166 alpha-2).
     region: Region,
-    /// Such as flood or heat, at most 64 bytes; words on different kinds do not count together. When it is over: the only one, if there is one.
+    /// Kind of emergency, such as flood or heat (at most 64 bytes). Signals are counted separately for each kind. With
+    /// --lift, you can omit this if the country has only one kind of emergency.
     #[arg(required_unless_present = "lift")]
     kind: Option<String>,
-    /// How long it should last, a week at most.
+    /// Duration in hours, at most one week.
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u64).range(1..=MAX_EMERGENCY_MS / 3_600_000))]
     hours: u64,
-    /// Say that it is over instead.
+    /// Signal that the emergency is over.
     #[arg(long, conflicts_with = "hours")]
     lift: bool,
-    /// The key of an oracle or guardian.
+    /// Key of an oracle or a guardian.
     #[arg(long)]
     key: String,
 }
 
-/// Signals, and says how many more it takes.
+/// Submits an emergency signal, then prints the current and required numbers of matching signals.
 pub(super) fn signal(session: &Session, args: &SignalArgs) -> Result<()> {
     let client = session.client()?;
     let now = client.status()?.final_time;
@@ -53,42 +55,45 @@ pub(super) fn signal(session: &Session, args: &SignalArgs) -> Result<()> {
     if session.wants_json() {
         return json(&row);
     }
-    let word = if args.lift { "that it is over" } else { "an emergency" };
+    let word = if args.lift { "the end of an emergency" } else { "an emergency" };
     line(format!("signalled {word} in {}: final in block {}", args.region, or_dash(row.height)));
     match of_region()?.into_iter().find(|row| row.kind == kind) {
         Some(row) if !row.waiting.is_empty() => {
             let alike = row.waiting.iter().filter(|signal| signal.until.is_some() != args.lift).count();
-            line(format!("  {alike} of {} signals alike; the others must come within the hour", row.needed));
+            line(format!("  {alike} of {} matching signals; the rest must arrive within one hour", row.needed));
         }
         Some(row) => match row.until {
             Some(until) => line(format!("  in force until {}", units::utc(until))),
-            None => line("  none is in force"),
+            None => line("  no emergency is in force"),
         },
-        None => line("  none is in force"),
+        None => line("  no emergency is in force"),
     }
     Ok(())
 }
 
-/// The kind that is meant where none is named: the only one that is signalled or in force.
+/// Infers the emergency kind for `--lift` from the region's signalled and active emergencies. Fails if there are
+/// several kinds.
 fn only_kind(region: Region, rows: Vec<EmergencyRow>) -> Result<String> {
     let kinds: Vec<String> = rows.into_iter().map(|row| row.kind).collect();
     match kinds.as_slice() {
         [] => Ok(UNNAMED.to_owned()),
         [one] => Ok(one.clone()),
-        several => {
-            Err(UsageError(format!("several kinds are signalled in {region}, name one: {}", several.join(", "))).into())
-        }
+        several => Err(UsageError(format!(
+            "several kinds of emergency are signalled in {region}; specify one of: {}",
+            several.join(", ")
+        ))
+        .into()),
     }
 }
 
-/// One oracle's word on a grid.
+/// Arguments of `mesh30k carbon report-intensity`.
 #[derive(Args)]
 pub(crate) struct ReportIntensityArgs {
-    /// Where (ISO 3166 alpha-2).
+    /// Country code (ISO 3166 alpha-2).
     region: Region,
-    /// Grams of CO2e a kilowatt-hour, with at most three decimals.
+    /// Carbon intensity in grams of CO2e per kWh, with at most three decimal places.
     g_per_kwh: String,
-    /// The oracle's key.
+    /// Key of an oracle.
     #[arg(long)]
     key: String,
 }
@@ -98,14 +103,15 @@ pub(super) fn report_intensity(session: &Session, args: &ReportIntensityArgs) ->
         decimal(&args.g_per_kwh, 3).ok().filter(|mg| *mg <= MAX_INTENSITY_MG_PER_KWH).ok_or_else(|| {
             let most = MAX_INTENSITY_MG_PER_KWH / 1_000;
             UsageError(format!(
-                "`{}` is no number of grams a kilowatt-hour, 0 to {most}, to a thousandth",
+                "invalid intensity `{}`: expected 0 to {most} g/kWh with at most three decimal places",
                 args.g_per_kwh
             ))
         })?;
-    session.told(&args.key, Operation::ReportIntensity(ReportIntensity { region: args.region, mg_per_kwh }))
+    session
+        .execute_and_print(&args.key, Operation::ReportIntensity(ReportIntensity { region: args.region, mg_per_kwh }))
 }
 
-/// Which emergencies are in force, what they took from whom, and what is being signalled.
+/// Prints active emergencies, their reallocated compute quota, and pending signals.
 pub(super) fn emergencies(session: &Session) -> Result<()> {
     let client = session.client()?;
     let rows = client.emergencies()?;
@@ -120,7 +126,7 @@ pub(super) fn emergencies(session: &Session) -> Result<()> {
     for row in rows {
         match row.until {
             Some(until) => line(format!(
-                "{}: {} in force until {} ({}); disaster response there goes first, five times over",
+                "{}: {} in force until {} ({}); disaster response there has five times the priority",
                 row.region,
                 row.kind,
                 units::utc(until),
@@ -130,7 +136,7 @@ pub(super) fn emergencies(session: &Session) -> Result<()> {
         }
         for SignalRow { account, until, at } in &row.waiting {
             let word = until.map_or_else(|| "over".to_owned(), |until| format!("until {}", units::utc(until)));
-            line(format!("  {} said {word}, {}", names.of(account), from_now(now, *at)));
+            line(format!("  {} signalled: {word} ({})", names.of(account), from_now(now, *at)));
         }
         row.draws.iter().flat_map(|draw| draw_lines(draw, &names)).for_each(line);
     }

@@ -1,4 +1,4 @@
-//! `mesh30k carbon purpose`: what a task is for.
+//! `mesh30k carbon purpose`: the declared purpose of a task.
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -9,39 +9,40 @@ use mesh30k_ledger::types::EscrowId;
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// What a task is for: declared by its requester, corrected by reviewers.
+/// Declare, reclassify or show the purpose of a task.
 #[derive(Subcommand)]
 pub(crate) enum PurposeCommand {
-    /// Say, once, what an open task of yours is for; a false word costs money and reputation.
+    /// Declare the purpose of your open task. You can do this only once, and a false declaration costs FTNS and
+    /// reputation.
     #[command(after_help = "Example: mesh30k carbon purpose declare \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e disaster-response --key alice")]
     Declare {
-        /// The task's escrow.
+        /// Escrow ID of the task.
         escrow: EscrowId,
-        /// climate-adaptation, disaster-response, renewable-optimisation, sustainable-agriculture, climate-science, education,
-        /// general-research, luxury or proof-of-work.
+        /// One of climate-adaptation, disaster-response, renewable-optimisation, sustainable-agriculture,
+        /// climate-science, education, general-research, luxury or proof-of-work.
         purpose: Purpose,
-        /// The key that opened the escrow.
+        /// Key that opened the escrow.
         #[arg(long)]
         key: String,
     },
-    /// Say, as a reviewer, that a task is for something else; enough alike replace what was declared.
+    /// Vote to reclassify a task (reviewers only); enough matching votes override the declared purpose.
     #[command(after_help = "Example: mesh30k carbon purpose reclassify \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e luxury --key keys/account.key")]
     Reclassify {
-        /// The task's escrow.
+        /// Escrow ID of the task.
         escrow: EscrowId,
-        /// What it is for in truth.
+        /// The task's actual purpose.
         purpose: Purpose,
-        /// The reviewer's key.
+        /// Key of a reviewer.
         #[arg(long)]
         key: String,
     },
-    /// What a task is for, and who says otherwise.
+    /// Show a task's purpose and any votes to reclassify it.
     #[command(after_help = "Example: mesh30k carbon purpose show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
-        /// The task's escrow.
+        /// Escrow ID of the task.
         escrow: EscrowId,
     },
 }
@@ -50,10 +51,10 @@ impl PurposeCommand {
     pub(crate) fn run(self, session: &Session) -> Result<()> {
         match self {
             Self::Declare { escrow, purpose, key } => {
-                session.told(&key, Operation::DeclarePurpose(DeclarePurpose { escrow, purpose }))
+                session.execute_and_print(&key, Operation::DeclarePurpose(DeclarePurpose { escrow, purpose }))
             }
             Self::Reclassify { escrow, purpose, key } => {
-                session.told(&key, Operation::ReclassifyPurpose(ReclassifyPurpose { escrow, purpose }))
+                session.execute_and_print(&key, Operation::ReclassifyPurpose(ReclassifyPurpose { escrow, purpose }))
             }
             Self::Show { escrow } => show(session, &escrow),
         }
@@ -67,21 +68,21 @@ fn show(session: &Session, escrow: &EscrowId) -> Result<()> {
     }
     let names = session.names();
     let Some(purpose) = &answer.purpose else {
-        line(format!("nothing was declared for {escrow}; it counts as {}", Purpose::GeneralResearch));
+        line(format!("no purpose was declared for {escrow}; it counts as {}", Purpose::GeneralResearch));
         return Ok(());
     };
     line(format!("task of escrow {escrow} counts as {}", purpose.in_force));
     if purpose.declared != purpose.in_force {
-        line(format!("  {} declared {}; reviewers said otherwise", names.of(&answer.escrow.opener), purpose.declared));
+        line(format!("  {} declared {}; reviewers reclassified it", names.of(&answer.escrow.opener), purpose.declared));
     }
-    for (reviewer, word) in &purpose.words {
-        line(format!("  {} says {word}", names.of(reviewer)));
+    for (reviewer, word) in &purpose.reports {
+        line(format!("  {} voted for {word}", names.of(reviewer)));
     }
     if purpose.false_claim {
-        line("  its requester paid for having put it too high");
+        line("  the requester paid a penalty for overstating the purpose");
     }
     if let Some(draw) = &answer.draw {
-        line(format!("  {} units of quota of {} less urgent tasks are lent to it", draw.units(), draw.taken.len()));
+        line(format!("  it has borrowed {} units of quota from {} less urgent tasks", draw.units(), draw.taken.len()));
     }
     Ok(())
 }

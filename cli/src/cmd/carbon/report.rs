@@ -1,39 +1,39 @@
-//! The report as text.
+//! Renders the carbon report as text.
 
 use std::str::FromStr;
 
-use mesh30k_api::client::carbon_book::CarbonBook;
-use mesh30k_ledger::features::carbon::{FundCheck, Use, UseKey};
+use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::query::{FundCheck, Use, UseKey};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
 
 use crate::units::{carbon, energy, ftns, hour, intensity, utc};
 
-/// Columns of a bar.
+/// Width of a bar, in columns.
 const BAR_COLUMNS: usize = 40;
-/// Hours that are drawn, at most: the last ones.
+/// Number of most recent hours in the chart.
 const HOURS: usize = 24;
-/// Accounts and agents listed unless one asks for them.
+/// Number of accounts and agents listed without `--by`.
 const TOP: usize = 8;
 
-/// What lines are summed by.
+/// The dimension by which report rows are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grouping {
-    /// Who asks.
+    /// The requesting account.
     Account,
-    /// Who works.
+    /// The agent that did the work.
     Agent,
-    /// Class of agents.
+    /// The agent's class.
     Class,
-    /// Country of who asks.
+    /// The requester's country.
     Country,
-    /// Country of the electricity.
+    /// The country whose grid supplied the electricity.
     Grid,
     Purpose,
-    /// Sector of agents.
+    /// The agent's sector.
     Sector,
-    /// How the energy was measured.
+    /// The method used to measure energy.
     Method,
     Hour,
 }
@@ -55,12 +55,12 @@ impl Grouping {
         Self::ALL.iter().find(|(grouping, _)| *grouping == self).map_or("", |(_, name)| name)
     }
 
-    fn label(self, book: &CarbonBook, key: &UseKey) -> String {
+    fn label(self, accounting: &CarbonTotals, key: &UseKey) -> String {
         match self {
-            Self::Account => book.name(&key.requester),
+            Self::Account => accounting.name(&key.requester),
             Self::Agent => format!("agent {} ({}, node {}, {})", key.agent, key.class, key.host, key.host_region),
             Self::Class => key.class.to_string(),
-            Self::Country => key.requester_region.map_or_else(|| "not said".to_owned(), |region| region.to_string()),
+            Self::Country => key.requester_region.map_or_else(|| "unknown".to_owned(), |region| region.to_string()),
             Self::Grid => key.host_region.to_string(),
             Self::Purpose => key.purpose.to_string(),
             Self::Sector => format!("sector {}", key.sector),
@@ -82,15 +82,17 @@ impl FromStr for Grouping {
 
 const fn method(method: EnergyMethod) -> &'static str {
     match method {
-        EnergyMethod::Rapl => "processor's counter (RAPL)",
+        EnergyMethod::Rapl => "CPU energy counter (RAPL)",
         EnergyMethod::Fuel => "metered fuel, calibrated",
         EnergyMethod::ClassDefault => "default power of the class",
     }
 }
 
-/// One table: sums by `grouping`, the largest footprint first (hours in order), at most `limit` lines.
-pub(crate) fn table_by(book: &CarbonBook, grouping: Grouping, limit: usize) -> Vec<String> {
-    let mut sums: Vec<(String, Use)> = book.report().by(|key| grouping.label(book, key)).into_iter().collect();
+/// Renders a table of totals by `grouping`, with at most `limit` rows. Hours are sorted chronologically. Other
+/// groupings are sorted by carbon footprint, largest first.
+pub(crate) fn table_by(accounting: &CarbonTotals, grouping: Grouping, limit: usize) -> Vec<String> {
+    let mut sums: Vec<(String, Use)> =
+        accounting.report().by(|key| grouping.label(accounting, key)).into_iter().collect();
     if grouping != Grouping::Hour {
         sums.sort_by(|(a, one), (b, two)| two.carbon_ug.cmp(&one.carbon_ug).then(a.cmp(b)));
     }
@@ -120,13 +122,13 @@ fn row(label: String, sum: &Use) -> Vec<String> {
     ]
 }
 
-/// The whole report, with the funds.
-pub(crate) fn lines(book: &CarbonBook) -> Vec<String> {
-    let mut lines = part_lines(book);
-    section(&mut lines, "The two funds, to the uFTNS", funds(book));
-    let failures = book.failures();
+/// Renders the full report, including the balances of the carbon pool and the access fund.
+pub(crate) fn lines(accounting: &CarbonTotals) -> Vec<String> {
+    let mut lines = part_lines(accounting);
+    section(&mut lines, "Fund balances (uFTNS)", funds(accounting));
+    let failures = accounting.failures();
     if failures.is_empty() {
-        lines.push("Balances to the unit: both funds, every price, the whole supply.".to_owned());
+        lines.push("Both funds, all prices and the total supply balance exactly.".to_owned());
     }
     lines.extend(failures.into_iter().map(|failure| format!("DOES NOT BALANCE: {failure}")));
     lines
@@ -136,17 +138,17 @@ fn counted(count: u64, what: &str) -> String {
     format!("{} {what}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
-/// The report of some accounts or hours; the funds of all make no sense beside it.
-pub(crate) fn part_lines(book: &CarbonBook) -> Vec<String> {
-    let report = book.report();
+/// Renders the report without the fund balances, which cannot be filtered by account or time.
+pub(crate) fn part_lines(accounting: &CarbonTotals) -> Vec<String> {
+    let report = accounting.report();
     let total = report.total();
     let mut lines = Vec::new();
     let (agents, requesters) = (report.by(|key| key.agent).len(), report.by(|key| key.requester).len());
     lines.extend(wrap(
         &format!(
             "Up to block {} ({}): {} of tasks by {} for {}. Energy {}, footprint {} CO2e, paid {} FTNS.",
-            book.height,
-            utc(book.time),
+            accounting.height,
+            utc(accounting.time),
             counted(total.parts, "part"),
             counted(agents as u64, "agent"),
             counted(requesters as u64, "account"),
@@ -161,24 +163,29 @@ pub(crate) fn part_lines(book: &CarbonBook) -> Vec<String> {
         lines.push(format!("On-site and contracted renewable energy avoided {} CO2e.", carbon(total.avoided_ug)));
     }
     if report.is_empty() {
-        lines.push("Nothing was paid yet; `mesh30k task run` has something done.".to_owned());
+        lines.push("No paid tasks yet; run one with `mesh30k task run`.".to_owned());
     } else {
-        section(&mut lines, "Hour by hour: footprint, energy, mean grid intensity", hours(book));
-        section(&mut lines, "Who asked, by country (amounts in FTNS)", table_by(book, Grouping::Country, usize::MAX));
-        section(&mut lines, "Accounts", table_by(book, Grouping::Account, TOP));
-        section(&mut lines, "What for", table_by(book, Grouping::Purpose, usize::MAX));
-        section(&mut lines, "Whose electricity", table_by(book, Grouping::Grid, usize::MAX));
-        section(&mut lines, "Classes of agents", table_by(book, Grouping::Class, usize::MAX));
-        section(&mut lines, "Agents", table_by(book, Grouping::Agent, TOP));
+        section(&mut lines, "By hour: footprint, energy, mean grid intensity", hours(accounting));
         section(
             &mut lines,
-            "How the energy was measured, by the receipts",
-            table_by(book, Grouping::Method, usize::MAX),
+            "By requester's country (amounts in FTNS)",
+            table_by(accounting, Grouping::Country, usize::MAX),
+        );
+        section(&mut lines, "Accounts", table_by(accounting, Grouping::Account, TOP));
+        section(&mut lines, "By purpose", table_by(accounting, Grouping::Purpose, usize::MAX));
+        section(&mut lines, "By grid", table_by(accounting, Grouping::Grid, usize::MAX));
+        section(&mut lines, "By agent class", table_by(accounting, Grouping::Class, usize::MAX));
+        section(&mut lines, "Agents", table_by(accounting, Grouping::Agent, TOP));
+        section(
+            &mut lines,
+            "By energy measurement method, as stated in receipts",
+            table_by(accounting, Grouping::Method, usize::MAX),
         );
         let sci = total.sci_ug_per_part().map_or_else(|| "-".to_owned(), carbon);
         let text = format!(
-            "SCI = (E x I + M) per R, R = one part: {sci} CO2e. E x I is location based; M is left out, for no host declares \
-             what its hardware cost to make, so this is a lower bound."
+            "Software Carbon Intensity, SCI = (E x I + M) per R, where R is one task part: {sci} CO2e. E is \
+             the energy used, and I is the location-based carbon intensity. The result is a lower bound: it \
+             omits embodied carbon (M), which no host has declared."
         );
         lines.push(String::new());
         lines.extend(wrap(&text, "", columns()));
@@ -192,8 +199,8 @@ fn section(lines: &mut Vec<String>, title: &str, content: Vec<String>) {
     lines.extend(content);
 }
 
-fn hours(book: &CarbonBook) -> Vec<String> {
-    let by: Vec<(TimeMs, Use)> = book.report().by(|key| key.hour).into_iter().collect();
+fn hours(accounting: &CarbonTotals) -> Vec<String> {
+    let by: Vec<(TimeMs, Use)> = accounting.report().by(|key| key.hour).into_iter().collect();
     let shown = by.get(by.len().saturating_sub(HOURS)..).unwrap_or_default();
     let most = shown.iter().map(|(_, sum)| sum.carbon_ug).max().unwrap_or(0);
     let line = |(time, sum): &(TimeMs, Use)| {
@@ -210,8 +217,8 @@ fn hours(book: &CarbonBook) -> Vec<String> {
     shown.iter().map(line).collect()
 }
 
-fn funds(book: &CarbonBook) -> Vec<String> {
-    let (pool, access) = book.funds();
+fn funds(accounting: &CarbonTotals) -> Vec<String> {
+    let (pool, access) = accounting.funds();
     let row = |name: &str, from: &str, to: &str, fund: FundCheck| {
         let FundCheck { opening_uftns, in_uftns, out_uftns, held_uftns } = fund;
         let sign = if fund.balances() { "=" } else { "IS NOT" };
@@ -225,7 +232,7 @@ fn funds(book: &CarbonBook) -> Vec<String> {
             ),
             format!("   in  {}", bar(in_uftns, in_uftns.max(out_uftns), BAR_COLUMNS)),
             format!(
-                "   out {} {} of what came in",
+                "   out {} {} of inflow",
                 bar(out_uftns, in_uftns.max(out_uftns), BAR_COLUMNS),
                 percent(out_uftns, in_uftns)
             ),
@@ -233,12 +240,12 @@ fn funds(book: &CarbonBook) -> Vec<String> {
     };
     let mut lines = row("carbon pool", "carbon charges, credits owed", "green discounts", pool);
     lines.extend(row("access fund", "premiums", "access discounts", access));
-    let total = book.report().total();
+    let total = accounting.report().total();
     if total.unfunded_uftns > 0 {
         lines.push(format!(" Discounts the funds could not pay: {} uFTNS.", grouped(total.unfunded_uftns)));
     }
     if total.uncovered_uftns > 0 {
-        lines.push(format!(" Charges no reserve covered: {} uFTNS.", grouped(total.uncovered_uftns)));
+        lines.push(format!(" Charges not covered by a reserve: {} uFTNS.", grouped(total.uncovered_uftns)));
     }
     lines
 }

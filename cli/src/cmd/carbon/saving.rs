@@ -1,4 +1,4 @@
-//! `mesh30k carbon saving`: savings that reviewers attest, and that credits are issued for.
+//! `mesh30k carbon saving`: carbon savings, which earn credits once reviewers attest them.
 
 use mesh30k_ledger::operation::{AttestSaving, ClaimSaving, Operation};
 use mesh30k_ledger::types::CarbonMass;
@@ -10,35 +10,35 @@ use crate::units;
 use anyhow::Result;
 use clap::Subcommand;
 
-/// Savings against a registered baseline; attested ones are credited.
+/// Claim or attest carbon savings against a baseline to earn credits.
 #[derive(Subcommand)]
 pub(crate) enum Saving {
-    /// Claim a saving; reviewers attest it before any credit is issued.
+    /// Claim a carbon saving; credits are issued after reviewers attest it.
     #[command(after_help = "Example: mesh30k carbon saving claim measured.csv --baseline 5kg --actual 2kg --key alice")]
     Claim {
-        /// What proves it, once on the whole ledger: a hash, or a file that is hashed.
+        /// Evidence: a hash, or a file to hash. The ledger accepts each piece of evidence only once.
         evidence: String,
-        /// What it would have been: a number with t, kg, g, mg or ug.
+        /// Baseline emissions, with a unit: t, kg, g, mg or ug.
         #[arg(long)]
         baseline: CarbonMass,
-        /// What it was.
+        /// Actual emissions, with a unit.
         #[arg(long)]
         actual: CarbonMass,
-        /// Whose saving it is.
+        /// Key of the account that claims the saving.
         #[arg(long)]
         key: String,
     },
-    /// Say, as a reviewer, that a saving is real; the last word needed issues its credits.
+    /// Attest a saving (reviewers only); the last required attestation issues the credits.
     #[command(after_help = "Example: mesh30k carbon saving attest \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key keys/account.key")]
     Attest {
-        /// The evidence it was claimed with: a hash, or the file itself.
+        /// Evidence of the claim: its hash, or the file.
         evidence: String,
-        /// The reviewer's key.
+        /// Key of a reviewer.
         #[arg(long)]
         key: String,
     },
-    /// Savings that were claimed, and which of them were credited.
+    /// List claimed savings and their status.
     #[command(after_help = "Example: mesh30k carbon saving list")]
     List,
 }
@@ -48,7 +48,8 @@ impl Saving {
         match self {
             Self::Claim { evidence, baseline, actual, key } => {
                 if baseline.0 <= actual.0 {
-                    let text = format!("--baseline is {baseline}, --actual {actual}: nothing was saved");
+                    let text =
+                        format!("--actual ({actual}) must be less than --baseline ({baseline}): nothing was saved");
                     return Err(UsageError(text).into());
                 }
                 let evidence = hash_of(&evidence)?;
@@ -58,7 +59,7 @@ impl Saving {
             }
             Self::Attest { evidence, key } => {
                 let op = AttestSaving { evidence: hash_of(&evidence)? };
-                session.told(&key, Operation::AttestSaving(op))
+                session.execute_and_print(&key, Operation::AttestSaving(op))
             }
             Self::List => list(session),
         }
@@ -71,13 +72,13 @@ fn list(session: &Session) -> Result<()> {
         return json(&answer);
     }
     if answer.savings.is_empty() {
-        line("No saving was claimed.");
+        line("No savings have been claimed.");
         return Ok(());
     }
     let names = session.names();
     let cells = answer.savings.iter().map(|saving| {
         let stands = saving.issued_at.map_or_else(
-            || format!("{} of {} words", saving.attested_by.len(), answer.needed),
+            || format!("{} of {} attestations", saving.attested_by.len(), answer.needed),
             |at| format!("credited {}", units::utc(at)),
         );
         vec![
@@ -89,9 +90,9 @@ fn list(session: &Session) -> Result<()> {
             names.of(&saving.account),
         ]
     });
-    table(&["evidence", "baseline", "actual", "saved", "stands", "by"], &[1, 2, 3], cells.collect());
-    if answer.is_cut {
-        line("There are more savings than are shown here.");
+    table(&["evidence", "baseline", "actual", "saved", "status", "by"], &[1, 2, 3], cells.collect());
+    if answer.is_truncated {
+        line("The list is truncated; more savings exist.");
     }
     Ok(())
 }

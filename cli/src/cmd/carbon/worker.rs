@@ -1,4 +1,4 @@
-//! `mesh30k carbon worker | hardware`: what a node's machine cost to make, and what its owner owes in retired credits.
+//! `mesh30k carbon worker | hardware`: a node's embodied carbon and its owner's obligation to retire credits.
 
 use mesh30k_api::carbon::WorkerAnswer;
 use mesh30k_ledger::operation::{DeclareHardware, MAX_EMBODIED_G, MAX_LIFESPAN_H, MAX_SLOTS, Operation};
@@ -11,19 +11,19 @@ use crate::units;
 use anyhow::Result;
 use clap::Args;
 
-/// What a machine cost to make.
+/// Arguments of `mesh30k carbon hardware`.
 #[derive(Args)]
 pub(crate) struct HardwareArgs {
-    /// What making it, shipping it and taking it apart emit, of CO2e: 350kg.
+    /// CO2e emitted by manufacturing, shipping and disposing of the machine, such as 350kg.
     #[arg(long)]
     embodied: CarbonMass,
-    /// How long it serves, hours; four years are 35064.
+    /// Expected lifetime in hours (four years is 35064).
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_LIFESPAN_H)))]
     hours: u32,
-    /// Tasks it does at once.
+    /// Number of tasks that the machine runs concurrently.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SLOTS)))]
     slots: u32,
-    /// The key of the node's account.
+    /// Key of the node's account.
     #[arg(long)]
     key: String,
 }
@@ -45,15 +45,15 @@ pub(super) fn show(session: &Session, node: NodeId) -> Result<()> {
 }
 
 fn lines(worker: &WorkerAnswer) -> Vec<String> {
-    let WorkerAnswer { duty, .. } = worker;
+    let WorkerAnswer { obligation, .. } = worker;
     let mut lines = vec![
-        format!("node {} in {}, of {}", worker.node, worker.region, worker.account),
-        format!("  renewable energy {} attested, {} wanted", percent(worker.renewable_ppm), percent(worker.target_ppm)),
+        format!("node {} in {}, owned by {}", worker.node, worker.region, worker.account),
+        format!("  renewable energy {} attested, target {}", percent(worker.renewable_ppm), percent(worker.target_ppm)),
         worker.hardware.map_or_else(
             || "  hardware not declared: its tasks report no embodied carbon".to_owned(),
             |hardware| {
                 format!(
-                    "  hardware {} over {} hours, {} tasks at once: {} for an hour of one task",
+                    "  hardware {} over {} hours, {} concurrent tasks: {} per task-hour",
                     units::carbon(hardware.embodied_g.saturating_mul(1_000_000)),
                     hardware.lifespan_h,
                     hardware.slots,
@@ -62,31 +62,31 @@ fn lines(worker: &WorkerAnswer) -> Vec<String> {
             },
         ),
     ];
-    if u64::from(worker.renewable_ppm) >= worker.target_ppm && duty.due_ug == 0 && duty.accrued_ug == 0 {
+    if u64::from(worker.renewable_ppm) >= worker.target_ppm && obligation.due_ug == 0 && obligation.accrued_ug == 0 {
         lines.push("  owes no credits".to_owned());
         return lines;
     }
     lines.push(format!(
-        "  owes credits for {} of periods that ended, and for {} of the one that ends at {}",
-        units::carbon(duty.due_ug),
-        units::carbon(duty.accrued_ug),
+        "  owes credits for {} from past periods and {} from the current period, which ends at {}",
+        units::carbon(obligation.due_ug),
+        units::carbon(obligation.accrued_ug),
         units::utc(worker.period_ends)
     ));
-    if worker.retired_ug > 0 || worker.held_ug > 0 || duty.paid_ug > 0 {
+    if worker.retired_ug > 0 || worker.held_ug > 0 || obligation.paid_ug > 0 {
         lines.push(format!(
-            "  retired {} so far, {} of it set against what was due; paid for {} out of payouts; holds {}",
+            "  retired {} so far, of which {} counted towards its debt; {} paid from payouts; holds {}",
             units::carbon(worker.retired_ug),
-            units::carbon(duty.counted_ug),
-            units::carbon(duty.paid_ug),
+            units::carbon(obligation.counted_ug),
+            units::carbon(obligation.paid_ug),
             units::carbon(worker.held_ug)
         ));
     }
-    if duty.due_ug > 0 {
+    if obligation.due_ug > 0 {
         lines.push(format!(
-            "  what is due comes out of its next payouts at {} FTNS a gram, as far as there are credits; or: mesh30k carbon \
-             retire {} --key KEY",
+            "  the debt is deducted from the node's next payouts at {} FTNS per gram while credits are \
+             available; to settle it now, run: mesh30k carbon retire {} --key KEY",
             units::ftns(worker.uftns_per_g),
-            CarbonMass(duty.due_ug)
+            CarbonMass(obligation.due_ug)
         ));
     }
     lines

@@ -1,21 +1,22 @@
-//! What passes between the page and its dashboard. No order moves money, and none is bytes to be signed unread.
+//! Messages between the browser and the dashboard server. By design, no message can make the server transfer funds or
+//! sign arbitrary bytes.
 
 use mesh30k_api::councils::CouncilRequest;
-use mesh30k_core::event::EventId;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{Scope, SectorId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct OrderRequest {
-    /// Name of the key that signs.
+pub(super) struct CommandRequest {
+    /// Name of the signing key.
     pub(super) key: String,
-    pub(super) order: Order,
+    pub(super) order: DashboardCommand,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(super) enum Order {
+pub(super) enum DashboardCommand {
     Vote { proposal: u64, choice: String },
     Freeze { scope: Scope, reason: String, minutes: u16 },
     Thaw { scope: Scope, reason: String },
@@ -24,13 +25,13 @@ pub(super) enum Order {
     Council(CouncilRequest),
 }
 
-/// What an order would do, or has done.
+/// The preview or result of a command.
 #[derive(Default, Serialize)]
 pub(super) struct Outcome {
     pub(super) said: String,
-    /// An order that lacks signatures, for the next operator.
+    /// A partially signed command to pass to the next operator.
     pub(super) file: Option<String>,
-    /// A council whose answers are to come.
+    /// Id of the council, if the command started one. Its answers arrive later.
     pub(super) council: Option<EventId>,
 }
 

@@ -1,4 +1,4 @@
-//! Hands the page's reads on to the node.
+//! Proxies the dashboard's read requests to the node.
 
 use std::io;
 use std::time::Duration;
@@ -10,13 +10,15 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The longest a node may take to begin its answer.
+/// Timeout for the node's response headers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// Status and body of `GET path`. The body is read as fast as the browser takes it, and the connection ends when the browser leaves,
-/// neither of which the blocking client can do.
+/// Returns the status and streaming body of `GET path`.
+///
+/// The blocking API client is unsuitable here. It cannot propagate backpressure or a disconnect from the browser to the
+/// node.
 pub(super) async fn get(authority: &str, path: &str) -> io::Result<(StatusCode, Body)> {
     let (status, node) = timeout(ANSWER_TIMEOUT, ask(authority, path)).await??;
     let chunks = stream::unfold(node, |mut node| async move {
@@ -29,7 +31,7 @@ pub(super) async fn get(authority: &str, path: &str) -> io::Result<(StatusCode, 
 
 async fn ask(authority: &str, path: &str) -> io::Result<(StatusCode, BufReader<TcpStream>)> {
     let mut node = BufReader::new(TcpStream::connect(authority).await?);
-    // In HTTP/1.0 the body is all that follows the head, without framing.
+    // In HTTP/1.0 the body follows the headers without chunked encoding.
     node.write_all(format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\n\r\n").as_bytes()).await?;
     let mut head = (&mut node).take(HEAD_BYTES_MAX).lines();
     let status = head.next_line().await?.and_then(|line| line.split(' ').nth(1)?.parse().ok());

@@ -1,53 +1,53 @@
-//! `mesh30k event council`: attached agents answer each alone, and all answers are revealed at one instant.
+//! `mesh30k event council`: a commit-reveal poll of attached agents. All answers are revealed at the same time.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use mesh30k_api::client::events::{EventOrder, IfNear, When};
-use mesh30k_api::client::{ApiClient, councils};
 use mesh30k_api::councils::{CouncilReport, CouncilRequest, MemberRow};
-use mesh30k_core::council::MAX_MEMBERS;
-use mesh30k_core::event::{EventKind, Session as EventSession, Strategy};
-use mesh30k_core::time::MeshTimeUs;
+use mesh30k_arrival_core::council::MAX_MEMBERS;
+use mesh30k_arrival_core::event::{EventKind, Session as EventSession, Strategy};
+use mesh30k_client::events::{EventRequest, IfTooSoon, When};
+use mesh30k_client::{ApiClient, councils};
 use mesh30k_ledger::types::AgentId;
 use mesh30k_terminal::{millis, wrap};
+use mesh30k_types::time::MeshTimeUs;
 
 use crate::files::{create, read_json};
 use crate::output::{json, line, or_dash, table};
 use crate::session::Session;
 
 const COLUMNS: usize = 80;
-/// What a node takes in one request.
+/// Maximum transcript size, equal to the node's request size limit.
 const TRANSCRIPT_BYTES_MAX: u64 = 4 << 20;
 
-/// The question, and who is asked.
+/// Arguments of `mesh30k event council`.
 #[derive(Args)]
 pub(crate) struct Council {
-    /// Ask for a word or a number, so that answers can be equal.
+    /// Question to ask. Phrase it so that the answer is one word or number, which makes answers comparable.
     question: String,
-    /// Ask only so many, drawn at random from all whose program is there.
+    /// Ask a random sample of N online attached agents.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=MAX_MEMBERS as i64))]
     sample: Option<u32>,
-    /// Only these agents, by number.
+    /// Ask only these agent IDs.
     #[arg(long, value_delimiter = ',')]
     agents: Vec<AgentId>,
-    /// Ask people too.
+    /// Include human agents.
     #[arg(long)]
     people: bool,
-    /// T is so many milliseconds from now; foretold by what the members did before when not given.
+    /// Reveal the answers this many milliseconds from now [default: predicted from the members' past response times]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(i64).range(1_000..=3_600_000))]
     in_ms: Option<i64>,
-    /// Keep the transcript, which `mesh30k event verify` checks at any node.
+    /// Save the transcript, which `mesh30k event verify` can check on any node.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Only the agents attached to your own node; this takes no key.
+    /// Ask only agents attached to your own node; no key is needed.
     #[arg(long, conflicts_with_all = ["key", "session"])]
     own: bool,
-    /// The key that signs: an operator's, or that of a session.
+    /// Key to sign with: an operator key or a session key.
     #[arg(long, default_value = "operator")]
     key: String,
-    /// The session by which the key signs, as `mesh30k event session` printed it.
+    /// Session file that authorises the key, from `mesh30k event session`.
     #[arg(long, value_name = "FILE", value_parser = super::read_session)]
     session: Option<EventSession>,
 }
@@ -55,10 +55,11 @@ pub(crate) struct Council {
 impl Council {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         if let Some(out) = &self.out {
-            ensure!(!out.exists(), "{} is there already; name another file with --out", out.display());
+            ensure!(!out.exists(), "{} already exists; choose another file with --out", out.display());
         }
         let Self { question, sample, agents, people, .. } = self;
-        let request = CouncilRequest { question, sample, agents, people, in_us: self.in_ms.map(|ms| ms * 1_000) };
+        let request =
+            CouncilRequest { question, sample, agents, include_humans: people, in_us: self.in_ms.map(|ms| ms * 1_000) };
         let client = session.client()?;
         let begun = if self.own {
             councils::convene_own(&client.as_owner()?, &request)?
@@ -68,21 +69,25 @@ impl Council {
         print_question(session, &begun);
         let report = councils::wait(&client, begun.council)?;
         print_answers(session, &report)?;
-        ensure!(!report.groups.is_empty(), "nobody answered; --in-ms gives more time, `mesh30k agent logs` says more");
+        ensure!(
+            !report.groups.is_empty(),
+            "no agent answered; allow more time with --in-ms, or check `mesh30k agent logs`"
+        );
         self.out.map_or(Ok(()), |out| create(&out, &serde_json::to_string_pretty(&report.transcript)?))
     }
 }
 
-/// `mesh30k event verify`.
+/// Runs `mesh30k event verify`.
 pub(super) fn verify(session: &Session, file: &Path) -> Result<()> {
-    let transcript = read_json(file, TRANSCRIPT_BYTES_MAX, "what `mesh30k event council --out` writes")?;
+    let transcript = read_json(file, TRANSCRIPT_BYTES_MAX, "a transcript written by `mesh30k event council --out`")?;
     let report = councils::verify(&session.client()?, &transcript)?;
     print_question(session, &report);
     print_answers(session, &report)
 }
 
-/// A cascade or broadcast that names attached agents is held until a T at which their programs are done.
-pub(super) fn with_time_for_programs(client: &ApiClient, order: EventOrder) -> EventOrder {
+/// Postpones the target time T so that attached programs can finish their work. Affects only cascades and broadcasts
+/// that use the hold strategy and list their agents.
+pub(super) fn with_time_for_programs(client: &ApiClient, order: EventRequest) -> EventRequest {
     let reaches_programs = matches!(order.kind, EventKind::Cascade | EventKind::Broadcast)
         && order.strategy == Strategy::Hold
         && !order.agents.is_empty();
@@ -91,15 +96,16 @@ pub(super) fn with_time_for_programs(client: &ApiClient, order: EventOrder) -> E
     }
     let request =
         CouncilRequest { agents: order.agents.clone(), sample: Some(MAX_MEMBERS as u32), ..CouncilRequest::default() };
-    // Refused when it names no program; whatever else is wrong is said by the event's own plan.
+    // Planning fails if no listed agent is an attached program. T then needs no change. Other errors are reported
+    // later, when the event is planned.
     let Ok(plan) = councils::plan(client, &request) else { return order };
-    EventOrder { when: When::In { us: plan.lead_us, if_near: IfNear::Best }, ..order }
+    EventRequest { when: When::In { us: plan.lead_us, if_near: IfTooSoon::Best }, ..order }
 }
 
 fn print_question(session: &Session, report: &CouncilReport) {
     if !session.wants_json() {
         wrap(&report.question, "", COLUMNS).iter().for_each(line);
-        line(format!("A council of {}, sealed until T = {}", report.members.len(), MeshTimeUs(report.at_us)));
+        line(format!("Council of {}; answers are hidden until T = {}", report.members.len(), MeshTimeUs(report.at_us)));
     }
 }
 
@@ -117,8 +123,8 @@ fn print_answers(session: &Session, report: &CouncilReport) -> Result<()> {
     table(&["agent", "name", "node", "answer", "ready", "revealed"], &[0, 2, 4, 5], rows);
     if !report.groups.is_empty() {
         line("");
-        line("Proved: each answer matches its commitment and is signed by its host, and all");
-        line("were fixed before any of them was revealed. The times are the hosts' own word.");
+        line("Verified: each answer matches its commitment and is signed by its host, and all");
+        line("were committed before any was revealed. Times are self-reported by the hosts.");
     }
     Ok(())
 }

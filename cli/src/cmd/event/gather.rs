@@ -1,56 +1,57 @@
-//! `mesh30k event gather`: who was ready in a window, over everybody enrolled.
+//! `mesh30k event gather`: measures the share of enrolled agents that are ready within a time window.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::client::events::EventOrder;
-use mesh30k_api::client::operations::{self, GatherOrder};
 use mesh30k_api::events::{GatherAnswer, PlanAnswer};
-use mesh30k_core::event::{Advice, EventKind};
+use mesh30k_arrival_core::event::{Advice, EventKind, QuestionKind};
+use mesh30k_client::events::EventRequest;
+use mesh30k_client::operations::{self, GatherSpec};
 use serde::Serialize;
 
-use super::{EventOptions, print_answers, print_report, question_word};
+use super::{EventOptions, parse_question, print_answers, print_report};
 use crate::output::{json, line, percent};
 use crate::session::Session;
 
-/// What is gathered.
+/// Arguments of `mesh30k event gather`.
 #[derive(Args)]
 pub(crate) struct Gather {
-    /// What each is asked: context_hash, class, state, or digest (of --input); nothing gathers only who is ready.
-    question: Option<String>,
-    /// What the question is about.
+    /// Question to ask: context_hash, class, state, or digest (of --input). Omit it to check only readiness.
+    #[arg(value_parser = parse_question)]
+    question: Option<QuestionKind>,
+    /// Input for the question.
     #[arg(long, requires = "question", default_value = "")]
     input: String,
     #[command(flatten)]
-    judging: Judging,
+    criteria: GatherCriteria,
     #[command(flatten)]
     options: EventOptions,
 }
 
-/// When a gather is a success.
+/// Success criteria of a gather.
 #[derive(Args, Clone, Copy)]
-pub(crate) struct Judging {
-    /// Releases within so many milliseconds of T count, either way.
+pub(crate) struct GatherCriteria {
+    /// Count an agent as on time if it answers within this many milliseconds of T.
     #[arg(long = "window-ms", default_value = "10", value_name = "MS", value_parser = microseconds)]
     window_us: i64,
-    /// Share of those enrolled that must count, up to 1.
+    /// Minimum share of enrolled agents that must be within the window, up to 1.
     #[arg(long = "min-ready", default_value = "0.95", value_name = "SHARE", value_parser = share)]
     ready_ppm: u32,
-    /// How long after T it may take.
+    /// Time to wait for answers after T.
     #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(50..=600_000))]
     timeout_ms: u64,
 }
 
-impl Judging {
-    /// The gather of an event.
-    pub(super) fn order(self, event: EventOrder) -> GatherOrder {
-        let event = EventOrder { summary_after: Duration::from_millis(self.timeout_ms), ..event };
-        GatherOrder { event, window_us: self.window_us, ready_ppm: self.ready_ppm }
+impl GatherCriteria {
+    /// Builds a gather request for `event` with these criteria.
+    pub(super) fn order(self, event: EventRequest) -> GatherSpec {
+        let event = EventRequest { summary_after: Duration::from_millis(self.timeout_ms), ..event };
+        GatherSpec { event, window_us: self.window_us, ready_ppm: self.ready_ppm }
     }
 }
 
-/// What `--json` prints.
+/// The `--json` output.
 #[derive(Serialize)]
 struct Output {
     plan: PlanAnswer,
@@ -60,11 +61,11 @@ struct Output {
 impl Gather {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         let payload = match &self.question {
-            Some(question) => [question_word(question), self.input.clone()].join("\n"),
+            Some(question) => format!("{question}\n{}", self.input),
             None => String::new(),
         };
         let wallet = session.wallet(&self.options.key)?;
-        let order = self.judging.order(self.options.order(EventKind::Gather, payload.into_bytes()));
+        let order = self.criteria.order(self.options.order(EventKind::Gather, payload.into_bytes()));
         let (started, judged) = operations::gather(&wallet, &order)?;
         if session.wants_json() {
             return json(&Output { plan: started.plan, gather: judged });
@@ -78,10 +79,10 @@ impl Gather {
     }
 }
 
-/// The outcome in one line.
+/// Formats the outcome as one line.
 pub(super) fn verdict(judged: &GatherAnswer) -> String {
     format!(
-        "{}: {} of {} enrolled within ±{} ms of T, {} ({} wanted)",
+        "{}: {} of {} enrolled within ±{} ms of T, {} ({} required)",
         judged.outcome,
         judged.in_window,
         judged.report.enrolled,
@@ -91,25 +92,25 @@ pub(super) fn verdict(judged: &GatherAnswer) -> String {
     )
 }
 
-/// Microseconds as milliseconds.
+/// Formats microseconds as milliseconds.
 fn decimal(us: i64) -> String {
     let text = format!("{}.{:03}", us / 1_000, us.rem_euclid(1_000));
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// What would help, as one would say it.
+/// Formats a piece of advice as a sentence.
 pub(super) fn sentence(advice: &Advice) -> String {
     match advice {
-        Advice::Wait { ms, agents } => format!("wait {ms} ms and look again: {agents} agents are still under way"),
+        Advice::Wait { ms, agents } => format!("wait {ms} ms and check again: {agents} agents are still in transit"),
         Advice::LargerWindow { window_us } => {
-            format!("a window of ±{} ms would do: --window-ms {0}", decimal(*window_us))
+            format!("a window of ±{} ms would be enough: --window-ms {0}", decimal(*window_us))
         }
         Advice::ResolveConflicts { agents } => format!("resolve the conflicts of {agents} agents first"),
-        Advice::OtherAgents { agents } => format!("ask {agents} other agents: that many will not come"),
+        Advice::OtherAgents { agents } => format!("ask {agents} other agents to replace those that will not arrive"),
     }
 }
 
-/// A decimal number with at most `digits` after the point, in units of the last of them.
+/// Parses a decimal with at most `digits` decimal places into an integer scaled by `10^digits`.
 pub(super) fn fixed(text: &str, digits: u32) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let are_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -122,12 +123,12 @@ pub(super) fn fixed(text: &str, digits: u32) -> Option<u64> {
 
 fn microseconds(text: &str) -> Result<i64, String> {
     let us = fixed(text, 3).and_then(|us| i64::try_from(us).ok()).filter(|us| (50..=60_000_000).contains(us));
-    us.ok_or_else(|| "a window has 0.05 to 60000 ms, with at most three digits after the point".to_owned())
+    us.ok_or_else(|| "the window must be 0.05 to 60000 ms, with at most three decimal places".to_owned())
 }
 
 fn share(text: &str) -> Result<u32, String> {
     let ppm = fixed(text, 6).and_then(|ppm| u32::try_from(ppm).ok()).filter(|ppm| (1..=1_000_000).contains(ppm));
-    ppm.ok_or_else(|| "a share is more than 0 and at most 1, with at most six digits after the point".to_owned())
+    ppm.ok_or_else(|| "the share must be greater than 0 and at most 1, with at most six decimal places".to_owned())
 }
 
 #[cfg(test)]
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_a_sentence_with_the_command_that_follows_it() {
+    fn advice_includes_suggested_flag() {
         let said = sentence(&Advice::LargerWindow { window_us: 40_000 });
         assert!(said.contains("--window-ms 40"), "{said}");
     }

@@ -1,4 +1,4 @@
-//! `mesh30k event list`: what was started at a node.
+//! `mesh30k event list`: lists the events started on a node.
 
 use anyhow::Result;
 use mesh30k_api::events::EventReport;

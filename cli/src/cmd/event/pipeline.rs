@@ -1,46 +1,46 @@
-//! `mesh30k event pipeline`: what one event gathers is what the next is given.
+//! `mesh30k event pipeline`: runs gather events in sequence, passing each result to the next stage.
 
 use std::str::FromStr;
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::client::operations::{self, GatherOrder, StageOrder, StageRow};
-use mesh30k_core::event::MAX_STAGES;
+use mesh30k_arrival_core::event::{MAX_STAGES, QuestionKind};
+use mesh30k_client::operations::{self, GatherSpec, StageRow, StageSpec};
 use mesh30k_ledger::types::{AgentClass, SectorId};
 
-use super::gather::{Judging, sentence, verdict};
-use super::question_word;
+use super::gather::{GatherCriteria, sentence, verdict};
+use super::parse_question;
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// The stages and what all of them have in common.
+/// Arguments of `mesh30k event pipeline`.
 #[derive(Args)]
 pub(crate) struct PipelineArgs {
-    /// One stage each, QUESTION or CLASSES:QUESTION: context_hash, class, state, or digest (of what the stage before
-    /// gathered).
+    /// Stages, each written as QUESTION or CLASSES:QUESTION. A question is context_hash, class, state, or digest (a
+    /// hash of the previous stage's result).
     #[arg(required = true, num_args = 1..=MAX_STAGES, value_name = "STAGE")]
     stages: Vec<Stage>,
     #[command(flatten)]
-    judging: Judging,
-    /// Go on after a stage that was only partial.
+    criteria: GatherCriteria,
+    /// Continue after a stage that only partially succeeded.
     #[arg(long)]
-    go_on: bool,
-    /// Only this sector.
+    continue_on_partial: bool,
+    /// Include only this sector.
     #[arg(long)]
     sector: Option<SectorId>,
-    /// 0 (background) to 3 (urgent); a degraded mesh refuses the lower ones.
+    /// Priority from 0 (background) to 3 (urgent); a degraded mesh refuses low priorities.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
     priority: u8,
-    /// The operator key that signs.
+    /// Operator key to sign with.
     #[arg(long, default_value = "operator")]
     key: String,
 }
 
-/// One stage as it is written.
+/// A stage as given on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Stage {
     classes: Vec<AgentClass>,
-    question: String,
+    question: QuestionKind,
 }
 
 impl FromStr for Stage {
@@ -52,29 +52,29 @@ impl FromStr for Stage {
             classes.split(',').filter(|class| !class.is_empty()).map(str::parse).collect();
         let classes = classes.map_err(|error| format!("`{text}`: {error}"))?;
         if question.is_empty() {
-            return Err(format!("`{text}` asks nothing; write QUESTION or CLASSES:QUESTION"));
+            return Err(format!("`{text}` has no question; write QUESTION or CLASSES:QUESTION"));
         }
-        Ok(Self { classes, question: question_word(question) })
+        Ok(Self { classes, question: parse_question(question).map_err(|error| error.to_string())? })
     }
 }
 
 impl PipelineArgs {
     pub(super) fn run(self, session: &Session) -> Result<()> {
         let stage = |stage: Stage| {
-            let order = GatherOrder::new(Vec::new()).event;
-            let mut gather = self.judging.order(order);
+            let order = GatherSpec::new(Vec::new()).event;
+            let mut gather = self.criteria.order(order);
             (gather.event.sector, gather.event.classes) = (self.sector, stage.classes);
             gather.event.priority = self.priority;
-            StageOrder { question: stage.question, gather }
+            StageSpec { question: stage.question, gather }
         };
-        let orders: Vec<StageOrder> = self.stages.into_iter().map(stage).collect();
+        let orders: Vec<StageSpec> = self.stages.into_iter().map(stage).collect();
         let quiet = session.wants_json();
-        let tell = |row: &StageRow| {
+        let on_stage = |row: &StageRow| {
             if !quiet {
                 show(row);
             }
         };
-        let result = operations::pipeline(&session.wallet(&self.key)?, &orders, self.go_on, &tell)?;
+        let result = operations::pipeline(&session.wallet(&self.key)?, &orders, self.continue_on_partial, &on_stage)?;
         if quiet {
             return json(&result);
         }
@@ -86,7 +86,7 @@ impl PipelineArgs {
 fn show(row: &StageRow) {
     let off_ms = |forecast_us: i64| row.at_us.saturating_sub(forecast_us) / 1_000;
     line(format!(
-        "{} (event {}): T {:+} ms from what the stage before let expect, {:+} ms from the first forecast",
+        "{} (event {}): T is {:+} ms from the previous stage's forecast, {:+} ms from the first forecast",
         row.question,
         row.event,
         off_ms(row.forecast_us),
@@ -102,12 +102,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stage_names_its_classes_or_none() {
+    fn parses_stage_with_optional_classes() {
         let stage = |text: &str| text.parse::<Stage>();
-        assert_eq!(stage("digest").unwrap(), Stage { classes: Vec::new(), question: "digest".into() });
+        assert_eq!(stage("digest").unwrap(), Stage { classes: Vec::new(), question: QuestionKind::Digest });
         let both = stage("A,D:class").unwrap();
-        assert_eq!((both.classes, both.question.as_str()), (vec![AgentClass::A, AgentClass::D], "class"));
-        for wrong in ["", "A:", "X:class", ":"] {
+        assert_eq!((both.classes, both.question.name()), (vec![AgentClass::A, AgentClass::D], "class"));
+        for wrong in ["", "A:", "X:class", ":", "shout", "A:wc"] {
             assert!(stage(wrong).is_err(), "{wrong}");
         }
     }

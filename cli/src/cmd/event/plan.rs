@@ -1,9 +1,9 @@
-//! `mesh30k event plan`: what share would arrive with what lead.
+//! `mesh30k event plan`: plots the predicted share of agents on time against the lead time.
 
 use anyhow::Result;
-use mesh30k_api::client::events;
 use mesh30k_api::events::{CurvePoint, PlanAnswer};
-use mesh30k_core::event::{EVERYBODY_PPM, EventKind};
+use mesh30k_arrival_core::event::{ALL_AGENTS_PPM, EventKind};
+use mesh30k_client::events;
 use mesh30k_terminal::{bar, grouped};
 
 use super::EventOptions;
@@ -12,7 +12,7 @@ use crate::output::{json, line, percent};
 use crate::session::Session;
 
 const BAR_COLUMNS: usize = 48;
-/// A point that lies less above the one before is not drawn.
+/// Minimum increase in the predicted share between two plotted points.
 const STEP_PPM: u32 = 1_000;
 
 pub(super) fn run(session: &Session, options: &EventOptions) -> Result<()> {
@@ -20,13 +20,13 @@ pub(super) fn run(session: &Session, options: &EventOptions) -> Result<()> {
     if session.wants_json() {
         return json(&plan);
     }
-    line(format!("Of {} agents, so many would act within ±10 ms of T:", grouped(plan.enrolled)));
+    line(format!("Share of {} agents predicted to act within ±10 ms of T, by lead time:", grouped(plan.enrolled)));
     line("");
     draw(&plan).into_iter().for_each(line);
     Ok(())
 }
 
-/// The curve as far as it rises, and the planned T in its place.
+/// Draws the rising part of the curve and marks the planned T.
 fn draw(plan: &PlanAnswer) -> Vec<String> {
     let lead_ms = u32::try_from(plan.at_us.saturating_sub(plan.now_us).max(0) / 1_000).unwrap_or(u32::MAX);
     let mut points: Vec<CurvePoint> =
@@ -36,7 +36,7 @@ fn draw(plan: &PlanAnswer) -> Vec<String> {
     points.sort_by_key(|point| point.lead_ms);
     let row = |point: &CurvePoint| {
         let (lead, share) = (grouped(point.lead_ms.into()), percent(point.hit_ppm));
-        let bar = bar(point.hit_ppm.into(), EVERYBODY_PPM.into(), BAR_COLUMNS);
+        let bar = bar(point.hit_ppm.into(), ALL_AGENTS_PPM.into(), BAR_COLUMNS);
         let mark = if point.lead_ms == lead_ms { "  ← T" } else { "" };
         format!("{lead:>7} ms {share:>8}  {bar}{mark}")
     };
@@ -46,7 +46,8 @@ fn draw(plan: &PlanAnswer) -> Vec<String> {
 pub(super) fn share_ppm(text: &str) -> Result<u32, String> {
     let ppm =
         text.strip_suffix('%').and_then(|number| fixed(number.trim_end(), 4)).and_then(|ppm| u32::try_from(ppm).ok());
-    ppm.filter(|ppm| (1..=EVERYBODY_PPM).contains(ppm)).ok_or_else(|| "write a share as 99.9%, at most 100%".to_owned())
+    ppm.filter(|ppm| (1..=ALL_AGENTS_PPM).contains(ppm))
+        .ok_or_else(|| "expected a percentage above 0 and at most 100, such as 99.9%".to_owned())
 }
 
 #[cfg(test)]
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_is_written_with_its_sign() {
+    fn share_requires_percent_sign() {
         assert_eq!((share_ppm("99.9%"), share_ppm("100 %")), (Ok(999_000), Ok(1_000_000)));
         for wrong in ["0.99", "99", "0%", "100.1%", "%"] {
             assert!(share_ppm(wrong).is_err(), "{wrong}");

@@ -1,23 +1,23 @@
-//! `mesh30k event cascade --mode`: a cascade in steps, each judged by its threshold.
+//! `mesh30k event cascade --mode`: runs a cascade in steps, each with its own readiness threshold.
 
 use anyhow::Result;
 use clap::ValueEnum;
-use mesh30k_api::client::events::EventOrder;
-use mesh30k_api::client::operations::{self, StepRow};
-use mesh30k_core::event::CascadeForm;
+use mesh30k_arrival_core::event::CascadeForm;
+use mesh30k_client::events::EventRequest;
+use mesh30k_client::operations::{self, StepRow};
 
 use super::print_report;
 use crate::output::{json, line, percent};
 use crate::session::Session;
 
-/// How a cascade spreads.
+/// The order in which a cascade reaches agents.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Mode {
-    /// All leads at once.
+    /// Send to all cluster leads at once.
     Parallel,
-    /// Sectors, then clusters, then agents; it stops at a level that is not confirmed.
+    /// Send to sectors, then clusters, then agents; stop at any level that has too few confirmations.
     Wave,
-    /// Classes D, C, B, A, E, one after the other; a missed threshold is noted.
+    /// Send to agent classes D, C, B, A and E in turn; continue even if a class misses its threshold.
     PriorityFirst,
 }
 
@@ -31,14 +31,14 @@ impl From<Mode> for CascadeForm {
     }
 }
 
-pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventOrder) -> Result<()> {
+pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventRequest) -> Result<()> {
     let quiet = session.wants_json();
-    let tell = |step: &StepRow| {
+    let on_step = |step: &StepRow| {
         if !quiet {
             line(sentence(step));
         }
     };
-    let result = operations::cascade(&session.wallet(key)?, mode.into(), order, &tell)?;
+    let result = operations::cascade(&session.wallet(key)?, mode.into(), order, &on_step)?;
     if quiet {
         return json(&result);
     }
@@ -51,16 +51,16 @@ pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventOrder) 
     Ok(())
 }
 
-/// One step in one line.
+/// Formats a step as one line.
 fn sentence(step: &StepRow) -> String {
     let classes: Vec<String> = step.classes.iter().map(ToString::to_string).collect();
     let mark = if step.reached { "reached" } else { "MISSED" };
     let (reach, classes) = (&step.reach, classes.join(","));
     if step.event.is_none() {
-        return format!("{reach:<8} {classes:<10} nobody of these classes is in the mesh");
+        return format!("{reach:<8} {classes:<10} the mesh has no agents of these classes");
     }
     format!(
-        "{reach:<8} {classes:<10} {:>6} of {:>6} ready, {} ({} wanted): {mark}",
+        "{reach:<8} {classes:<10} {:>6} of {:>6} ready, {} ({} required): {mark}",
         step.ready,
         step.enrolled,
         percent(step.ready_ppm),

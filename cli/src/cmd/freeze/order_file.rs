@@ -1,10 +1,10 @@
-//! An order that goes from operator to operator as a file, until enough have signed it.
+//! Multi-signature freeze and thaw commands. Operators pass a file around until it has enough signatures.
 
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use mesh30k_api::client::wallet::{FEE_LIMIT_DEFAULT, Wallet};
-use mesh30k_ledger::features::freeze::{OrderError, verify_order};
+use mesh30k_client::wallet::{FEE_LIMIT_DEFAULT, Wallet};
+use mesh30k_ledger::features::freeze::{FreezeCommandError, verify_freeze_command};
 use mesh30k_ledger::keys::{PublicKey, verify};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction, Transaction};
@@ -17,23 +17,23 @@ use crate::files::{create, read_json, replace};
 use crate::output::{json, line, note};
 use crate::session::Session;
 
-/// The first signature.
+/// Creates a command file with the first signature.
 pub(super) fn begin(session: &Session, wallet: &Wallet, op: Operation, valid_until: TimeMs, path: &Path) -> Result<()> {
     sign(session, wallet, draft(wallet, op, valid_until)?, path, create)
 }
 
-/// A further signature, for an order of the kind that `command` names and for nothing else.
+/// Adds a signature to a command file. Fails unless the file's operation matches `command` (`freeze` or `thaw`).
 pub(super) fn countersign(session: &Session, key: &str, path: &Path, command: &str) -> Result<()> {
-    let order: SignedTransaction = read_json(path, MAX_TRANSACTION_BYTES as u64, "an order to freeze or thaw")?;
+    let order: SignedTransaction = read_json(path, MAX_TRANSACTION_BYTES as u64, "a freeze or thaw command")?;
     let kind = order.tx.op.name();
     let what = describe(&order.tx.op).filter(|_| kind == command);
-    // Before the passphrase is asked for.
-    note(what.ok_or_else(|| UsageError(format!("{} holds a {kind}, not a {command}", path.display())))?);
+    // Show what will be signed before prompting for the passphrase.
+    note(what.ok_or_else(|| UsageError(format!("{} contains a {kind}, not a {command}", path.display())))?);
     note(terms(&order.tx));
     sign(session, &session.wallet(key)?, order, path, replace)
 }
 
-/// Submits the order if this signature was the last one missing, else writes it.
+/// Signs the command. Submits it if it now has enough signatures, and otherwise writes it to `path`.
 fn sign(
     session: &Session,
     wallet: &Wallet,
@@ -50,11 +50,12 @@ fn sign(
         return json(&json!({"id": order.id(), "missing_signatures": missing, "valid_until": order.tx.valid_until}));
     }
     line(lacking(&order, missing));
-    line(format!("Pass it on: mesh30k {} --sign {} --key NAME", order.tx.op.name(), path.display()));
+    line(format!("The next operator runs: mesh30k {} --sign {} --key NAME", order.tx.op.name(), path.display()));
     Ok(())
 }
 
-/// A new order, signed by who begins it. The wallet's account pays, and its next nonce makes the order count once.
+/// Creates a freeze or thaw command with the wallet's signature. The wallet's account pays the fee, and the account's
+/// nonce prevents replay attacks.
 pub(crate) fn draft(wallet: &Wallet, op: Operation, valid_until: TimeMs) -> Result<SignedTransaction> {
     let valid_until = if let Operation::Freeze(freeze) = &op { valid_until.min(freeze.until) } else { valid_until };
     let nonce = wallet.row()?.next_nonce;
@@ -62,7 +63,7 @@ pub(crate) fn draft(wallet: &Wallet, op: Operation, valid_until: TimeMs) -> Resu
         .sign(&[wallet.key()]))
 }
 
-/// What whoever signs is shown, on one line; nothing of what is no freeze or thaw.
+/// Returns a one-line description for the signer, or `None` if the operation is not a freeze or thaw.
 pub(crate) fn describe(op: &Operation) -> Option<String> {
     match op {
         Operation::Freeze(op) => Some(format!("Freeze {} until {}: {}", op.scope, op.until, visible(&op.reason))),
@@ -71,49 +72,60 @@ pub(crate) fn describe(op: &Operation) -> Option<String> {
     }
 }
 
-/// What else a signature agrees to.
+/// Describes the command's expiry time and fee payer. Signing the command approves both.
 pub(crate) fn terms(tx: &Transaction) -> String {
-    format!(
-        "The order can be used until {}; account {} pays its fee.",
-        tx.valid_until,
-        tx.sponsor.unwrap_or(tx.account)
-    )
+    format!("The command is valid until {}; account {} pays its fee.", tx.valid_until, tx.sponsor.unwrap_or(tx.account))
 }
 
-/// Whether somebody else drew it on this account: an operator's signature counts as that of its account, too.
-fn is_drawn_on(order: &SignedTransaction, account: AccountId, key: &PublicKey) -> bool {
+/// Returns whether another operator created the command and named `account` as the fee payer.
+///
+/// An operator key also controls its own account, so countersigning such a command would approve the charge.
+fn bills_account(order: &SignedTransaction, account: AccountId, key: &PublicKey) -> bool {
     let hash = order.tx.signing_hash();
     let has_signed = order.signatures.iter().any(|keyed| verify(key, hash.as_bytes(), &keyed.signature));
     (order.tx.account == account || order.tx.sponsor == Some(account)) && !has_signed
 }
 
-/// Signs, and says how many signatures are still missing.
+/// Adds the wallet's signature and returns the number of signatures still missing.
 pub(crate) fn add_signature(wallet: &Wallet, order: &mut SignedTransaction) -> Result<usize> {
     let (operators, key) = (wallet.client().genesis()?.operators, wallet.key().public());
-    ensure!(operators.keys.contains(&key), RefusedError(format!("key {key} is no operator's; name yours with --key")));
-    let void = |why: &dyn std::fmt::Display| RefusedError(format!("{why}; begin a new one"));
     ensure!(
-        !is_drawn_on(order, wallet.account(), &key),
-        void(&"you did not begin this order, yet it is drawn on your account")
+        operators.keys.contains(&key),
+        RefusedError(format!("key {key} is not an operator key; select yours with --key"))
+    );
+    let void = |why: &dyn std::fmt::Display| RefusedError(format!("{why}; create a new command"));
+    ensure!(
+        !bills_account(order, wallet.account(), &key),
+        void(&"another operator created this command, but it bills your account")
     );
     order.add_signature(wallet.key());
-    // A thaw that holds for years could be kept for a later freeze. An hour is for clocks that differ.
+    // Limit the validity period, because a long-lived signed thaw could be saved and used to end a later freeze. The
+    // limit includes an extra hour for clock skew.
     let latest = wallet.now().plus_ms((VALID_MINUTES_MAX + VALID_MINUTES) * MINUTE_MS);
     let (valid_until, fee_limit) = (order.tx.valid_until, order.tx.fee_limit);
-    ensure!(valid_until <= latest, void(&format!("the order could be used until {valid_until}, beyond {latest}")));
-    ensure!(fee_limit <= FEE_LIMIT_DEFAULT, void(&format!("its fee may be {fee_limit}, above {FEE_LIMIT_DEFAULT}")));
-    let missing = match verify_order(order, &operators, wallet.context(), wallet.now()) {
+    ensure!(
+        valid_until <= latest,
+        void(&format!("the command is valid until {valid_until}, but the limit is {latest}"))
+    );
+    ensure!(
+        fee_limit <= FEE_LIMIT_DEFAULT,
+        void(&format!("the command's fee limit is {fee_limit}, above the maximum of {FEE_LIMIT_DEFAULT}"))
+    );
+    let missing = match verify_freeze_command(order, &operators, wallet.context(), wallet.now()) {
         Ok(_) => 0,
-        Err(OrderError::BelowThreshold { valid, threshold }) => threshold - valid,
+        Err(FreezeCommandError::BelowThreshold { valid, threshold }) => threshold - valid,
         Err(error) => bail!(void(&error)),
     };
-    // Nodes would obey such an order, and the ledger never record it.
+    // Reject a command whose nonce was already consumed. Nodes would apply it, but the ledger would never record it.
     let is_spent = wallet.client().account(&order.tx.account)?.next_nonce > order.tx.nonce;
-    ensure!(!is_spent, void(&"the order was carried out, or its first signer has sent something else since"));
+    ensure!(
+        !is_spent,
+        void(&"the command was already executed, or its first signer has since sent another transaction")
+    );
     Ok(missing)
 }
 
-/// What the file holds.
+/// Serialises a command as the JSON text of a command file.
 pub(crate) fn text(order: &SignedTransaction) -> Result<String> {
     Ok(format!("{:#}\n", serde_json::to_value(order)?))
 }
@@ -132,14 +144,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_pays_for_an_order_that_another_began() {
+    fn detects_command_billed_to_cosigner() {
         let [(ana, hers), (ben, his)] = [1, 2].map(|n| (SecretKey::from_seed([n; 32]), AccountId([n; 20])));
         let context = ChainContext { chain: ChainId::new("orders").unwrap(), genesis: Hash::ZERO };
         let bills_ben = |account, sponsor, first: &SecretKey| {
             let op = Operation::Thaw(Thaw { scope: Scope::Global, reason: "over".to_owned() });
             let tx =
                 Transaction { sponsor, ..Transaction::new(&context, account, 0, TimeMs(1), FEE_LIMIT_DEFAULT, op) };
-            is_drawn_on(&tx.sign(&[first]), his, &ben.public())
+            bills_account(&tx.sign(&[first]), his, &ben.public())
         };
         assert!(bills_ben(his, None, &ana) && bills_ben(hers, Some(his), &ana));
         assert!(!bills_ben(hers, None, &ana) && !bills_ben(his, None, &ben));

@@ -1,6 +1,6 @@
-//! `mesh30k gov appoint | dismiss | import-credits | offices`: proposals beyond parameters.
+//! `mesh30k gov appoint | dismiss | import-credits | roles`: proposals for roles and credit imports.
 
-use mesh30k_ledger::features::governance::{CreditImport, Office, OfficeChange, ProposalKind};
+use mesh30k_ledger::features::governance::{CreditImport, ElectedRole, ProposalKind, RoleChange};
 use mesh30k_ledger::types::CarbonMass;
 
 use crate::output::{json, line, or_dash, table};
@@ -9,45 +9,45 @@ use crate::units::utc;
 use anyhow::Result;
 use clap::Args;
 
-/// Who is to hold which office, or no longer.
+/// Arguments of `mesh30k gov appoint` and `mesh30k gov dismiss`.
 #[derive(Args)]
-pub(crate) struct OfficeArgs {
-    /// oracle, reviewer or guardian.
-    office: Office,
-    /// An account (ftns1...) or the name of a key.
+pub(crate) struct RoleArgs {
+    /// Role: oracle, reviewer or guardian.
+    role: ElectedRole,
+    /// An account (ftns1...) or a key name.
     account: String,
-    /// One line saying what it is for; says what is proposed when it is not given.
+    /// One-line title of the proposal [default: a description of the change]
     #[arg(long)]
     title: Option<String>,
-    /// The key that proposes and leaves the deposit.
+    /// Key that submits the proposal and pays the deposit.
     #[arg(long)]
     key: String,
 }
 
-/// Which credits are imported for whom.
+/// Arguments of `mesh30k gov import-credits`.
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// How much: a number with t, kg, g, mg or ug.
+    /// Amount of CO2e, with a unit: t, kg, g, mg or ug.
     amount: CarbonMass,
-    /// Who receives them: an account (ftns1...) or the name of a key.
+    /// Recipient: an account (ftns1...) or a key name.
     to: String,
-    /// Registry and serial numbers, at most 200 bytes.
+    /// Name of the external carbon registry and the credits' serial numbers, at most 200 bytes.
     #[arg(long)]
     source: String,
-    /// One line saying what it is for; says what is proposed when it is not given.
+    /// One-line title of the proposal [default: a description of the change]
     #[arg(long)]
     title: Option<String>,
-    /// The key that proposes and leaves the deposit.
+    /// Key that submits the proposal and pays the deposit.
     #[arg(long)]
     key: String,
 }
 
-pub(super) fn office(session: &Session, args: OfficeArgs, appointed: bool) -> Result<()> {
-    let OfficeArgs { office, account: named, title, key } = args;
+pub(super) fn role(session: &Session, args: RoleArgs, appointed: bool) -> Result<()> {
+    let RoleArgs { role, account: named, title, key } = args;
     let account = session.account(&named)?;
     let verb = if appointed { "appoint" } else { "dismiss" };
-    let title = title.unwrap_or_else(|| format!("{verb} {named} as {office}"));
-    super::open(session, title, ProposalKind::Office(OfficeChange { office, account, appointed }), &key)
+    let title = title.unwrap_or_else(|| format!("{verb} {named} as {role}"));
+    super::open(session, title, ProposalKind::Role(RoleChange { role, account, appointed }), &key)
 }
 
 pub(super) fn import_credits(session: &Session, args: ImportArgs) -> Result<()> {
@@ -57,19 +57,19 @@ pub(super) fn import_credits(session: &Session, args: ImportArgs) -> Result<()> 
     super::open(session, title, ProposalKind::CreditImport(CreditImport { to, amount_ug: amount.0, source }), &key)
 }
 
-pub(super) fn offices(session: &Session) -> Result<()> {
-    let rows = session.client()?.offices()?;
+pub(super) fn roles(session: &Session) -> Result<()> {
+    let rows = session.client()?.roles()?;
     if session.wants_json() {
         return json(&rows);
     }
     if rows.is_empty() {
-        line("Nobody holds an office.");
+        line("No account holds a role.");
         return Ok(());
     }
     let cells = rows
         .into_iter()
-        .map(|row| vec![row.office.to_string(), row.account.to_string(), or_dash(row.node), utc(row.until)])
+        .map(|row| vec![row.role.to_string(), row.account.to_string(), or_dash(row.node), utc(row.until)])
         .collect();
-    table(&["office", "account", "node", "until"], &[2], cells);
+    table(&["role", "account", "node", "until"], &[2], cells);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `mesh30k gov seat | unseat | validators`: who validates, and votes on it.
+//! `mesh30k gov seat | unseat | validators`: lists the validator set and proposes changes to it.
 
 use anyhow::Result;
 use clap::Args;
@@ -9,21 +9,21 @@ use mesh30k_ledger::types::NodeId;
 use crate::output::{json, line, table};
 use crate::session::Session;
 
-/// Who is to validate.
+/// Arguments of `mesh30k gov seat`.
 #[derive(Args)]
 pub(crate) struct SeatArgs {
-    /// Number of the node; it must have bonded as validator.
+    /// Node ID; the node must have bonded stake as a validator.
     node: NodeId,
-    /// Its validator key, as `mesh30k node identity` shows it on its machine.
+    /// The node's validator key, as shown by `mesh30k node identity` on its machine.
     validator_key: PublicKey,
     #[command(flatten)]
     by: Proposer,
 }
 
-/// Whose seat is to be taken.
+/// Arguments of `mesh30k gov unseat`.
 #[derive(Args)]
 pub(crate) struct UnseatArgs {
-    /// Number of the node.
+    /// Node ID.
     node: NodeId,
     #[command(flatten)]
     by: Proposer,
@@ -31,23 +31,23 @@ pub(crate) struct UnseatArgs {
 
 #[derive(Args)]
 struct Proposer {
-    /// One line saying what it is for; says what is proposed when it is not given.
+    /// One-line title of the proposal [default: a description of the change]
     #[arg(long)]
     title: Option<String>,
-    /// The key that proposes and leaves the deposit.
+    /// Key that submits the proposal and pays the deposit.
     #[arg(long)]
     key: String,
 }
 
 pub(super) fn seat(session: &Session, args: SeatArgs) -> Result<()> {
     let SeatArgs { node, validator_key, by } = args;
-    let title = by.title.unwrap_or_else(|| format!("a validator's seat for node {node}"));
+    let title = by.title.unwrap_or_else(|| format!("add node {node} as a validator"));
     super::open(session, title, ProposalKind::Seat(SeatChange { node, key: Some(validator_key) }), &by.key)
 }
 
 pub(super) fn unseat(session: &Session, args: UnseatArgs) -> Result<()> {
     let UnseatArgs { node, by } = args;
-    let title = by.title.unwrap_or_else(|| format!("no validator's seat for node {node}"));
+    let title = by.title.unwrap_or_else(|| format!("remove node {node} as a validator"));
     super::open(session, title, ProposalKind::Seat(SeatChange { node, key: None }), &by.key)
 }
 
@@ -56,19 +56,14 @@ pub(super) fn validators(session: &Session) -> Result<()> {
     if session.wants_json() {
         return json(&answer);
     }
-    line(format!(
-        "epoch {}  {} validators, {} of them make a block final",
-        answer.epoch,
-        answer.validators.len(),
-        answer.quorum
-    ));
+    line(format!("epoch {}  {} validators, quorum {}", answer.epoch, answer.validators.len(), answer.quorum));
     let cells = answer.validators.iter().map(|row| {
         vec![row.node.to_string(), row.account.to_string(), row.bonded_uftns.to_string(), row.validator_key.to_string()]
     });
     table(&["node", "account", "bonded", "validator key"], &[0, 2], cells.collect());
     if let Some(next) = answer.next {
         let nodes: Vec<String> = next.iter().map(ToString::to_string).collect();
-        line(format!("from the block after the next on: nodes {}", nodes.join(", ")));
+        line(format!("validators from the block after next: nodes {}", nodes.join(", ")));
     }
     Ok(())
 }

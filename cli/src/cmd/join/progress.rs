@@ -1,4 +1,4 @@
-//! Which steps are news, and when one has taken long enough to ask why.
+//! Tracks which join steps have been printed, and decides when to run diagnostic checks.
 
 use std::collections::BTreeSet;
 
@@ -6,54 +6,55 @@ use mesh30k_ledger::types::TimeMs;
 
 use crate::diagnosis::{Finding, State};
 
-/// A step that takes longer is looked into.
-const PATIENCE_MS: u64 = 5_000;
-/// Between two diagnoses of one step; each calls on all bootstrap nodes.
+/// Time to wait for a step before running diagnostic checks.
+const STEP_TIMEOUT_MS: u64 = 5_000;
+/// Interval between diagnostic runs for the same step. Each run contacts all bootstrap nodes.
 const DIAGNOSIS_PAUSE_MS: u64 = 30_000;
 
-/// How far a node has come, and what was said of it.
+/// Progress reporting state for `join`.
 pub(super) struct Progress {
-    /// Steps that were told as done.
-    told: usize,
+    /// Number of completed steps printed so far.
+    printed_steps: usize,
     diagnosis_at: TimeMs,
-    /// What was told as being in the way of the present step.
-    blamed: BTreeSet<String>,
+    /// Problems already printed for the current step.
+    printed_problems: BTreeSet<String>,
 }
 
-/// What to do about a look at the steps.
+/// The action to take after polling the steps.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Turn<'a> {
-    /// Say that these are done; mostly none.
-    Tell(&'a [Finding]),
+pub(super) enum ProgressAction<'a> {
+    /// Print these newly completed steps. The slice is usually empty.
+    Report(&'a [Finding]),
     Diagnose,
 }
 
 impl Progress {
     pub(super) fn begin(now: TimeMs) -> Self {
-        Self { told: 0, diagnosis_at: now.plus_ms(PATIENCE_MS), blamed: BTreeSet::new() }
+        Self { printed_steps: 0, diagnosis_at: now.plus_ms(STEP_TIMEOUT_MS), printed_problems: BTreeSet::new() }
     }
 
-    /// Takes the steps as they stand; there are none while the node does not answer.
-    pub(super) fn observe<'a>(&mut self, now: TimeMs, steps: &'a [Finding]) -> Turn<'a> {
+    /// Processes the current state of the steps. `steps` is empty while the node is unreachable.
+    pub(super) fn observe<'a>(&mut self, now: TimeMs, steps: &'a [Finding]) -> ProgressAction<'a> {
         let done = steps.iter().take_while(|step| step.state == State::Ok).count();
-        let news = steps.get(self.told..done).unwrap_or_default();
+        let news = steps.get(self.printed_steps..done).unwrap_or_default();
         if !news.is_empty() || (done > 0 && done == steps.len()) {
-            *self = Self { told: done, ..Self::begin(now) };
+            *self = Self { printed_steps: done, ..Self::begin(now) };
         } else if now >= self.diagnosis_at {
-            // What was lost, as by a laptop that slept, is told again when it is back.
-            (self.told, self.diagnosis_at) = (done, now.plus_ms(DIAGNOSIS_PAUSE_MS));
-            return Turn::Diagnose;
+            // A completed step can regress, for example while a laptop sleeps. Rewind the count so that the step is
+            // printed again on completion.
+            (self.printed_steps, self.diagnosis_at) = (done, now.plus_ms(DIAGNOSIS_PAUSE_MS));
+            return ProgressAction::Diagnose;
         }
-        Turn::Tell(news)
+        ProgressAction::Report(news)
     }
 
-    /// Of a diagnosis what was not said yet: failures, and the first thing that is waited for.
+    /// Returns the failed checks and the first pending check in `findings`. Omits those that were already printed.
     pub(super) fn obstacles(&mut self, mut findings: Vec<Finding>) -> Vec<Finding> {
         let awaited = findings.iter().find(|finding| finding.state == State::Wait).map(|finding| finding.check);
         findings.retain(|finding| finding.state == State::Fail || Some(finding.check) == awaited);
-        // Other figures in the same sentence are no news.
+        // Ignore digits, so that a message is not repeated when only its numbers change.
         let key = |finding: &Finding| finding.reason.replace(char::is_numeric, "");
-        let said = std::mem::replace(&mut self.blamed, findings.iter().map(key).collect());
+        let said = std::mem::replace(&mut self.printed_problems, findings.iter().map(key).collect());
         findings.retain(|finding| !said.contains(&key(finding)));
         findings
     }
@@ -68,22 +69,26 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_told_once_and_again_only_after_they_were_missed() {
+    fn steps_print_once_unless_they_regress() {
         let (alone, behind, well) =
             (steps(State::Wait, State::Ok), steps(State::Ok, State::Wait), steps(State::Ok, State::Ok));
         let mut progress = Progress::begin(TimeMs(0));
         let mut at = |seconds: u64, steps| progress.observe(TimeMs(seconds * 1_000), steps);
-        assert_eq!(at(0, &[][..]), Turn::Tell(&[]));
-        assert_eq!(at(1, &behind), Turn::Tell(&behind[..1]));
-        assert_eq!([at(5, &behind), at(6, &behind)], [Turn::Tell(&[]), Turn::Diagnose]);
-        assert_eq!([at(35, &behind), at(36, &behind)], [Turn::Tell(&[]), Turn::Diagnose]);
-        assert_eq!(at(37, &well), Turn::Tell(&well[1..]));
-        assert_eq!([at(38, &alone), at(90, &well)], [Turn::Tell(&[]), Turn::Tell(&[])], "a moment is not worth a word");
-        assert_eq!([at(95, &alone), at(96, &well)], [Turn::Diagnose, Turn::Tell(&well)]);
+        assert_eq!(at(0, &[][..]), ProgressAction::Report(&[]));
+        assert_eq!(at(1, &behind), ProgressAction::Report(&behind[..1]));
+        assert_eq!([at(5, &behind), at(6, &behind)], [ProgressAction::Report(&[]), ProgressAction::Diagnose]);
+        assert_eq!([at(35, &behind), at(36, &behind)], [ProgressAction::Report(&[]), ProgressAction::Diagnose]);
+        assert_eq!(at(37, &well), ProgressAction::Report(&well[1..]));
+        assert_eq!(
+            [at(38, &alone), at(90, &well)],
+            [ProgressAction::Report(&[]), ProgressAction::Report(&[])],
+            "a moment is not worth a word"
+        );
+        assert_eq!([at(95, &alone), at(96, &well)], [ProgressAction::Diagnose, ProgressAction::Report(&well)]);
     }
 
     #[test]
-    fn an_obstacle_is_told_once_and_what_follows_from_it_never() {
+    fn obstacles_print_once_without_their_consequences() {
         let mut found = vec![State::Fail.of("bootstrap", "down"), State::Fail.of("clock", "11 s off")];
         found.extend(steps(State::Wait, State::Wait));
         let mut progress = Progress::begin(TimeMs(0));

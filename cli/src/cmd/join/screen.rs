@@ -1,4 +1,4 @@
-//! Where `join` says what happens. A node goes on whoever reads it.
+//! Output of `join`. The node keeps running even if stdout is blocked or closed.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use mesh30k_runtime::output::Lines;
 
 use crate::diagnosis::Finding;
 
-/// Standard output: text for people, or a JSON object for each finding. Clones are the same.
+/// Writes text to stdout, or one JSON object per finding with `--json`. Clones share the same output.
 #[derive(Clone)]
 pub(super) struct Screen {
     out: Lines,
@@ -24,7 +24,7 @@ impl Screen {
         lines.iter().for_each(|line| self.out.line(line));
     }
 
-    /// What is only for people.
+    /// Prints human-readable text. Does nothing with `--json`.
     pub(super) fn text(&self, text: &str) {
         if !self.is_json {
             text.lines().for_each(|line| self.out.line(&visible(line)));

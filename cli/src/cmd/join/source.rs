@@ -1,4 +1,4 @@
-//! Where a network file comes from.
+//! Resolves and loads a network file from a path, a URL or a built-in name.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use crate::exit::UsageError;
 use crate::fetch::fetch_text;
 use crate::files::read_text;
 
-/// The networks this program knows by name: `NAME=URL`, divided by spaces. An input of the build.
+/// Built-in networks as space-separated `NAME=URL` pairs, set at build time.
 const BUILT_IN: Option<&str> = option_env!("MESH30K_NETWORKS");
 
 #[derive(Debug, PartialEq, Eq)]
@@ -19,14 +19,14 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// What the command line means; without a word, the first network that is built in.
+    /// Resolves the command-line argument. Without one, returns the first built-in network.
     pub(super) fn named(word: Option<&str>) -> Result<Self, UsageError> {
         Self::among(BUILT_IN.unwrap_or_default(), word)
     }
 
     fn among(built_in: &str, word: Option<&str>) -> Result<Self, UsageError> {
         let known = || built_in.split_whitespace().filter_map(|entry| entry.split_once('='));
-        // Before files: one that happens to lie here does not pass for a network that is built in.
+        // Check built-in names first, so that a local file cannot impersonate a built-in network.
         if let Some((_, url)) = known().find(|(name, _)| word.is_none_or(|word| word == *name)) {
             return Ok(Self::Url(url.to_owned()));
         }
@@ -35,19 +35,19 @@ impl Source {
                 return Ok(Self::Url(url.to_owned()));
             }
             Some(path) if Path::new(path).exists() => return Ok(Self::File(path.into())),
-            Some(word) => format!("`{word}` is no file, no URL and no network this program was built with"),
-            None => "this program was built with no network".to_owned(),
+            Some(word) => format!("`{word}` is not a file, a URL or a built-in network"),
+            None => "this build has no built-in network".to_owned(),
         };
         let names: String = known().map(|(name, _)| format!("{name}, ")).collect();
-        Err(UsageError(format!("{wrong}; name {names}the file or the URL that a network's operators publish")))
+        Err(UsageError(format!("{wrong}; specify {names}the file or URL that the network's operators publish")))
     }
 
-    /// Whether anybody on the way could have put another network's file in its place.
+    /// Returns whether the file is fetched without TLS. An on-path attacker could replace such a file.
     pub(super) fn is_unprotected(&self) -> bool {
         matches!(self, Self::Url(url) if !url.starts_with("https://"))
     }
 
-    /// The file, not verified.
+    /// Reads and parses the network file without verifying it.
     pub(super) fn read(&self) -> Result<NetworkFile> {
         let (text, place) = match self {
             Self::File(path) => (read_text(path, NetworkFile::BYTES_MAX)?, path.display().to_string()),
@@ -55,7 +55,8 @@ impl Source {
         };
         if text.trim_start().starts_with('<') {
             bail!(
-                "{place} is a web page, not a network file; sign in if this network has a captive portal, else fetch the raw file"
+                "{place} is a web page, not a network file; sign in if you are behind a captive portal, or \
+                 use the URL of the raw file"
             );
         }
         Ok(NetworkFile::parse(&text)?)
@@ -67,12 +68,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_built_in_name_comes_before_a_file_and_the_first_is_the_default() {
+    fn built_in_names_take_precedence_over_files() {
         let among = |word| Source::among("main=https://a.example/?v=1 src=https://b.example/", word);
         assert_eq!(among(None).unwrap(), Source::Url("https://a.example/?v=1".into()));
         assert_eq!(among(Some("src")).unwrap(), Source::Url("https://b.example/".into()));
         assert_eq!(among(Some("./src")).unwrap(), Source::File("./src".into()));
-        assert!(among(Some("mian")).unwrap_err().0.contains("name main, src, the file or the URL"));
-        assert!(Source::among("", None).unwrap_err().0.contains("built with no network; name the file"));
+        assert!(among(Some("mian")).unwrap_err().0.contains("specify main, src, the file or URL"));
+        assert!(Source::among("", None).unwrap_err().0.contains("no built-in network; specify the file"));
     }
 }

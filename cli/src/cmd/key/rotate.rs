@@ -1,36 +1,37 @@
-//! `mesh30k key rotate`: an account gets a new key, on the ledger and in the keystore, and nothing can get lost between the two.
+//! `mesh30k key rotate`: replaces an account's key on the ledger and in the keystore. An interrupted rotation loses no
+//! key and can be resumed.
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::client::wallet::Wallet;
+use mesh30k_client::wallet::Wallet;
 use mesh30k_keys::keystore::{KeyName, Keystore};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, RotateKey};
 use mesh30k_ledger::types::{AccountId, Height};
-
 use serde::Serialize;
 
 use crate::exit::RefusedError;
 use crate::output::{json, line};
 use crate::session::{FINAL_TIMEOUT, Session};
 
-/// What is to be done, given which keys the ledger goes by.
+/// The next step of a rotation, determined by the account's key policy on the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// The old key counts: tell the ledger of the new one.
-    Tell,
-    /// The new key counts: it takes over the name.
+    /// The old key is still active on the ledger: submit the new key.
+    Submit,
+    /// The new key is active on the ledger: store it in the keystore under the old key's name.
     TakeOver,
-    /// Neither does alone.
+    /// Neither key can sign for the account on its own.
     Neither,
 }
 
-/// Where a rotation stands: `policy` is the ledger's word, nothing while the account has never signed.
+/// Returns the next step. `policy` is the account's key policy on the ledger. It is `None` if the account has never
+/// sent a transaction.
 fn step(policy: Option<&KeyPolicy>, old: PublicKey, new: Option<PublicKey>) -> Step {
     let is_only = |key: PublicKey| policy.is_some_and(|policy| *policy == KeyPolicy::single(key));
     match new {
         Some(new) if is_only(new) => Step::TakeOver,
-        _ if policy.is_none() || is_only(old) => Step::Tell,
+        _ if policy.is_none() || is_only(old) => Step::Submit,
         _ => Step::Neither,
     }
 }
@@ -41,7 +42,7 @@ struct Rotated {
     account: AccountId,
     public_key: PublicKey,
     old_key: String,
-    /// Of the block in which the ledger was told; none when it knew already.
+    /// Height of the block that recorded the rotation. `None` when resuming a rotation that was already on the ledger.
     height: Option<Height>,
 }
 
@@ -52,7 +53,8 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
     let keys = client.account_keys(&entry.account)?;
     if keys.operators.contains(&old) {
         return Err(RefusedError(format!(
-            "key {name} is an operator's, and operators are known by their keys: with a new one it could freeze nothing"
+            "cannot rotate {name}: it is an operator key, and the ledger would not accept its replacement as \
+             an operator"
         ))
         .into());
     }
@@ -60,25 +62,28 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
     let step = step(keys.policy.as_ref(), old, waiting);
     if step == Step::Neither {
         return Err(RefusedError(format!(
-            "account {} is signed for by other keys than {name}, as the ledger has it at block {}",
+            "account {} is controlled by keys other than {name}, as of block {}",
             keys.account, keys.height
         ))
         .into());
     }
-    let passphrase = session.passphrase(&format!("Passphrase of key {name}: "))?;
-    // On the disk before anybody hears of it.
+    let passphrase = session.passphrase(&format!("Passphrase for key {name}: "))?;
+    // Write the new key to disk before submitting it.
     let next = keystore.next(&lock, name, &passphrase)?;
     let mut height = None;
-    if step == Step::Tell {
+    if step == Step::Submit {
         let key = SecretKey::from_seed(*keystore.unlock(name, &passphrase)?.seed());
         let wallet = Wallet::of_account(client, key, entry.account)?;
         let op = RotateKey::Account(KeyPolicy::single(PublicKey(next.public())));
         let told = wallet.execute(Operation::RotateKey(op), FINAL_TIMEOUT);
-        let again =
-            || format!("{name} is not replaced yet and both keys are kept; `mesh30k key rotate {name}` goes on");
+        let again = || {
+            format!(
+                "{name} has not been replaced yet and both keys are kept; run `mesh30k key rotate {name}` to resume"
+            )
+        };
         height = told.with_context(again)?.height;
     }
-    let old_name = keystore.take_over(&lock, name)?;
+    let old_name = keystore.promote_next(&lock, name)?;
     let rotated = Rotated {
         name: name.to_string(),
         account: entry.account,
@@ -89,11 +94,11 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
     if session.wants_json() {
         return json(&rotated);
     }
-    let told = height.map_or_else(|| "the ledger knew".to_owned(), |height| format!("final in block {height}"));
-    line(format!("{name} is a new key of the same account: {told}"));
+    let told = height.map_or_else(|| "already on the ledger".to_owned(), |height| format!("final in block {height}"));
+    line(format!("rotated key {name}, the account is unchanged: {told}"));
     line(format!("  account     {}", rotated.account));
     line(format!("  public key  {}", rotated.public_key));
-    line(format!("  old key     kept as {old_name}, signs for the account no longer; make a backup of both"));
+    line(format!("  old key     revoked and kept as {old_name}; back up both keys"));
     Ok(())
 }
 
@@ -102,16 +107,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_next_follows_from_the_keys_the_ledger_goes_by() {
+    fn next_step_follows_ledger_key_policy() {
         let key = |seed: u8| SecretKey::from_seed([seed; 32]).public();
         let only = |seed: u8| KeyPolicy::single(key(seed));
         let (old, new, other) = (key(1), key(2), only(3));
         let both = KeyPolicy::new(2, vec![old, new]);
         for (policy, waiting, expected) in [
-            (None, None, Step::Tell),
-            (None, Some(new), Step::Tell),
-            (Some(&only(1)), None, Step::Tell),
-            (Some(&only(1)), Some(new), Step::Tell),
+            (None, None, Step::Submit),
+            (None, Some(new), Step::Submit),
+            (Some(&only(1)), None, Step::Submit),
+            (Some(&only(1)), Some(new), Step::Submit),
             (Some(&only(2)), Some(new), Step::TakeOver),
             (Some(&only(2)), None, Step::Neither),
             (Some(&other), Some(new), Step::Neither),

@@ -1,4 +1,5 @@
-//! `mesh30k ledger anchor`: the hash of a file on the ledger, and the proof beside the file.
+//! `mesh30k ledger timestamp`: timestamps a file by recording its hash on the ledger, and stores the proof next to the
+//! file.
 
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
@@ -19,33 +20,33 @@ use crate::exit::{RefusedError, UsageError};
 use crate::output::{json, line};
 use crate::session::{FINAL_TIMEOUT, Session};
 
-/// What stands before the hash in the memo.
-const MEMO_BEGINS: &str = "file blake3:";
-/// How the proof beside a file ends.
+/// Prefix of the hash in the transaction's memo.
+const MEMO_PREFIX: &str = "file blake3:";
+/// File name suffix of the proof.
 const PROOF_SUFFIX: &str = "anchor.json";
 
-/// Which file.
+/// Arguments of `mesh30k ledger timestamp`.
 #[derive(Args)]
-pub(crate) struct AnchorArgs {
-    /// The file; only its hash leaves this machine.
+pub(crate) struct TimestampArgs {
+    /// File to timestamp; only its hash leaves this machine.
     file: PathBuf,
-    /// Check the file against its proof instead; sends nothing.
+    /// Check the file against its proof instead of submitting a transaction.
     #[arg(long)]
     check: bool,
-    /// The key that signs, and pays the fee.
+    /// Key that signs and pays the fee.
     #[arg(long, required_unless_present = "check", conflicts_with = "check")]
     key: Option<String>,
-    /// Where the proof is; beside the file, with `.anchor.json` behind its name, when it is not said.
+    /// Path of the proof [default: the file's path followed by .anchor.json]
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
-    /// With --check: the genesis of the chain, so that nobody has to be asked or trusted.
+    /// Genesis file, so that --check works offline without trusting a node.
     #[arg(long, value_name = "FILE", requires = "check")]
     genesis: Option<PathBuf>,
 }
 
-/// What a proof proves.
+/// The details of a file timestamp, taken from its proof.
 #[derive(Serialize)]
-struct Anchored {
+struct FileTimestamp {
     file: PathBuf,
     hash: Hash,
     account: AccountId,
@@ -55,14 +56,14 @@ struct Anchored {
     proof: PathBuf,
 }
 
-pub(super) fn anchor(session: &Session, args: &AnchorArgs) -> Result<()> {
+pub(super) fn anchor(session: &Session, args: &TimestampArgs) -> Result<()> {
     let file = &args.file;
     let proof = args.proof.clone().unwrap_or_else(|| {
         let mut name = file.clone().into_os_string();
         name.push(format!(".{PROOF_SUFFIX}"));
         name.into()
     });
-    let hash = hash_file(file).with_context(|| format!("{} can't be read", file.display()))?;
+    let hash = hash_file(file).with_context(|| format!("cannot read {}", file.display()))?;
     match &args.key {
         Some(key) => write(session, file, hash, key, proof),
         None => check(session, file, hash, args.genesis.as_deref(), proof),
@@ -70,24 +71,24 @@ pub(super) fn anchor(session: &Session, args: &AnchorArgs) -> Result<()> {
 }
 
 fn memo(hash: &Hash) -> String {
-    format!("{MEMO_BEGINS}{hash}")
+    format!("{MEMO_PREFIX}{hash}")
 }
 
 fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) -> Result<()> {
     if proof.exists() {
         return Err(UsageError(format!(
-            "{} is there already; check it with --check, or name another file with --proof",
+            "{} already exists; verify it with --check, or choose another file with --proof",
             proof.display()
         ))
         .into());
     }
     let wallet = session.wallet(key)?;
-    // To itself, so that it costs the fee only.
+    // A transfer to the sender's own account costs only the fee.
     let transfer = Transfer { to: wallet.account(), amount: Uftns(1), memo: memo(&hash) };
     let row = wallet.execute(Operation::Transfer(transfer), FINAL_TIMEOUT)?;
-    let again = || format!("the hash is on the ledger; `mesh30k ledger receipt {}` gives the proof again", row.id);
+    let again = || format!("the hash is on the ledger; fetch the proof with `mesh30k ledger receipt {}`", row.id);
     let receipt: Receipt = wallet.client().receipt(&row.id).with_context(again)?;
-    let file_of_proof = File::create_new(&proof).with_context(|| format!("{} can't be made", proof.display()));
+    let file_of_proof = File::create_new(&proof).with_context(|| format!("cannot create {}", proof.display()));
     let written = file_of_proof.and_then(|out| {
         let mut out = BufWriter::new(out);
         serde_json::to_writer(&mut out, &receipt)?;
@@ -99,14 +100,14 @@ fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) 
     if session.wants_json() {
         return json(&done);
     }
-    line(format!("{} is on the ledger: final in block {}, {}", file.display(), done.height, utc(done.time)));
+    line(format!("{} is timestamped: final in block {}, {}", file.display(), done.height, utc(done.time)));
     line(format!("  hash   {hash}"));
     line(format!("  proof  {}; keep it with the file", done.proof.display()));
     Ok(())
 }
 
-fn anchored(file: &Path, hash: Hash, receipt: &Receipt, proof: PathBuf) -> Anchored {
-    Anchored {
+fn anchored(file: &Path, hash: Hash, receipt: &Receipt, proof: PathBuf) -> FileTimestamp {
+    FileTimestamp {
         file: file.to_owned(),
         hash,
         account: receipt.transaction.tx.account,
@@ -117,20 +118,20 @@ fn anchored(file: &Path, hash: Hash, receipt: &Receipt, proof: PathBuf) -> Ancho
     }
 }
 
-/// What is wrong with a proof of a file, if anything is.
+/// Returns the reason why `receipt` is not a valid timestamp for `hash`, or `None` if it is valid.
 fn fault(receipt: &Receipt, genesis: &Genesis, hash: &Hash) -> Option<String> {
     if let Err(error) = receipt.verify(genesis) {
-        return Some(format!("it proves nothing: {error}"));
+        return Some(format!("the proof is invalid: {error}"));
     }
     let said = match &receipt.transaction.tx.op {
-        Operation::Transfer(transfer) => transfer.memo.strip_prefix(MEMO_BEGINS),
+        Operation::Transfer(transfer) => transfer.memo.strip_prefix(MEMO_PREFIX),
         _ => None,
     };
     match said {
-        None => Some("it is the receipt of something else".to_owned()),
+        None => Some("the receipt is not a file timestamp".to_owned()),
         Some(_) if !receipt.outcome.is_executed() => Some("its transaction was rejected".to_owned()),
         Some(said) if said == hash.to_string() => None,
-        Some(said) => Some(format!("the file was changed: its hash is {hash}, on the ledger is {said}")),
+        Some(said) => Some(format!("the file was changed: its hash is {hash}, but the ledger has {said}")),
     }
 }
 
@@ -147,8 +148,8 @@ fn check(session: &Session, file: &Path, hash: Hash, genesis: Option<&Path>, pro
     if session.wants_json() {
         return json(&done);
     }
-    line(format!("{} is what it was at {}", file.display(), utc(done.time)));
-    line(format!("  put there by {} in block {} of chain {}", done.account, done.height, genesis.chain));
+    line(format!("{} is unchanged since {}", file.display(), utc(done.time)));
+    line(format!("  timestamped by {} in block {} of chain {}", done.account, done.height, genesis.chain));
     line(format!("  hash {hash}, transaction {}", done.id));
     Ok(())
 }

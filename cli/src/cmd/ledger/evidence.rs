@@ -1,7 +1,7 @@
-//! `mesh30k ledger evidence`: what a node holds against validators.
+//! `mesh30k ledger evidence`: lists a node's evidence of validator misbehaviour.
 
 use anyhow::Result;
-use mesh30k_ledger_service::{EvidenceRow, EvidenceSort, EvidenceState};
+use mesh30k_chain::{EvidenceKind, EvidenceRow, EvidenceState};
 
 use crate::output::{json, line, or_dash, table};
 use crate::session::Session;
@@ -12,11 +12,17 @@ pub(super) fn show(session: &Session, hex: bool) -> Result<()> {
         return json(&rows);
     }
     if rows.is_empty() {
-        line("This node holds nothing against any validator.");
+        line("This node has no evidence against any validator.");
         return Ok(());
     }
     let cells = rows.iter().map(|row| {
-        vec![row.height.to_string(), or_dash(row.culprit), sort(row.sort).to_owned(), state(row), row.tries.to_string()]
+        vec![
+            row.height.to_string(),
+            or_dash(row.offender),
+            sort(row.kind).to_owned(),
+            state(row),
+            row.tries.to_string(),
+        ]
     });
     table(&["height", "validator", "what", "state", "tries"], &[0, 1, 4], cells.collect());
     if hex {
@@ -27,22 +33,22 @@ pub(super) fn show(session: &Session, hex: bool) -> Result<()> {
     Ok(())
 }
 
-const fn sort(sort: EvidenceSort) -> &'static str {
+const fn sort(sort: EvidenceKind) -> &'static str {
     match sort {
-        EvidenceSort::DoubleVote => "two votes at one height",
-        EvidenceSort::DoubleHeader => "two blocks proposed at one height",
-        EvidenceSort::RefutedVote => "a vote that execution here refutes",
-        EvidenceSort::RefutedCertificate => "a certified result that execution here refutes",
-        EvidenceSort::ConflictingFinals => "two certificates at one height",
-        EvidenceSort::NoQuorum => "votes too divided to certify anything",
+        EvidenceKind::DoubleVote => "two votes at one height",
+        EvidenceKind::DoubleHeader => "two blocks proposed at one height",
+        EvidenceKind::RefutedVote => "a vote that contradicts local execution",
+        EvidenceKind::RefutedCertificate => "a certified result that contradicts local execution",
+        EvidenceKind::ConflictingFinals => "two certificates at one height",
+        EvidenceKind::NoQuorum => "split votes with no quorum",
     }
 }
 
 fn state(row: &EvidenceRow) -> String {
     match row.state {
-        EvidenceState::Waiting => "waits to be brought before the ledger".to_owned(),
-        EvidenceState::Punished(by) => format!("punished by {}", by.short()),
-        EvidenceState::GivenUp => "the ledger did not take it; a restart tries again".to_owned(),
-        EvidenceState::ForOperators => "for operators to judge".to_owned(),
+        EvidenceState::Waiting => "waiting to be submitted".to_owned(),
+        EvidenceState::Punished(by) => format!("slashed in transaction {}", by.short()),
+        EvidenceState::GivenUp => "not accepted by the ledger; restart the node to retry".to_owned(),
+        EvidenceState::ForOperators => "needs operator review".to_owned(),
     }
 }

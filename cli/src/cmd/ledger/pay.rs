@@ -1,10 +1,10 @@
-//! `mesh30k ledger pay`: many payments at once, all or none.
+//! `mesh30k ledger pay`: sends a batch of payments atomically.
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use mesh30k_api::client::wallet::WalletError;
+use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{BatchTransfer, Operation, TransferItem};
 use mesh30k_ledger::types::Uftns;
 use serde::Serialize;
@@ -15,18 +15,19 @@ use crate::output::{json, line, or_dash, table};
 use crate::payments::{self, BadLines, Payment};
 use crate::session::{FINAL_TIMEOUT, Session};
 
-/// Largest file that is read: a thousand lines have room in a quarter of it.
+/// Maximum file size: at least four times the size of a file with 1,000 payments.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Whom to pay.
+/// Arguments of `mesh30k ledger pay`.
 #[derive(Args)]
 pub(crate) struct PayArgs {
-    /// The payments: a table of `ACCOUNT,AMOUNT` as any spreadsheet saves it, or lines of {"to":"ACCOUNT","amount":"12.5"}, 1,000 at most.
+    /// File with up to 1,000 payments: a spreadsheet export of `ACCOUNT,AMOUNT` rows, or JSON lines such as
+    /// {"to":"ACCOUNT","amount":"12.5"}.
     file: PathBuf,
-    /// The key that pays and signs.
+    /// Key that signs and pays.
     #[arg(long)]
     from: String,
-    /// Only show what would be paid.
+    /// Show the payments without sending them.
     #[arg(long)]
     dry_run: bool,
 }
@@ -44,29 +45,24 @@ pub(super) fn pay(session: &Session, args: &PayArgs) -> Result<()> {
     let payments = payments::read(&read_text(path, FILE_BYTES_MAX)?).map_err(wrong)?;
     let transfers = resolve(session, &payments).map_err(wrong)?;
     let total = transfers.iter().try_fold(Uftns::ZERO, |sum, item| sum.checked_add(item.amount));
-    let total =
-        total.ok_or_else(|| UsageError(format!("{}: together it is more than there can be", path.display())))?;
+    let total = total.ok_or_else(|| UsageError(format!("{}: the total exceeds the maximum amount", path.display())))?;
     if args.dry_run {
         return plan(session, &payments, &transfers, total);
     }
     let count = transfers.len();
     let wallet = session.wallet(&args.from)?;
     let row = match wallet.execute(Operation::BatchTransfer(BatchTransfer { transfers }), FINAL_TIMEOUT) {
-        Err(error @ WalletError::Rejected { .. }) => return Err(error).context("none of them was paid"),
+        Err(error @ WalletError::Rejected { .. }) => return Err(error).context("no payment was made"),
         other => other?,
     };
     if session.wants_json() {
         return json(&row);
     }
-    line(format!(
-        "paid {total} in {count} payments, all at once: final in block {}, id {}",
-        or_dash(row.height),
-        row.id
-    ));
+    line(format!("paid {total} in a batch of {count} payments: final in block {}, id {}", or_dash(row.height), row.id));
     Ok(())
 }
 
-/// Finds the account of each.
+/// Resolves each recipient to an account.
 fn resolve(session: &Session, payments: &[Payment]) -> Result<Vec<TransferItem>, BadLines> {
     let (mut transfers, mut bad_lines) = (Vec::new(), BadLines::default());
     for Payment { line, to, amount } in payments {

@@ -1,4 +1,4 @@
-//! `mesh30k ledger send --at` and `mesh30k ledger schedule`: payments to come.
+//! `mesh30k ledger send --at` and `mesh30k ledger schedule`: scheduled and recurring payments.
 
 use mesh30k_api::schedules::{ScheduleRow, SchedulesPage};
 use mesh30k_ledger::operation::{MAX_SCHEDULED, Operation, Schedule as ScheduleOperation, Unschedule};
@@ -12,46 +12,46 @@ use crate::when::{Span, When};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-/// Pages of schedules that are fetched, at most.
+/// Maximum number of result pages to fetch.
 const PAGES_MAX: usize = 20;
 
-/// Payments to come.
+/// List or cancel scheduled payments.
 #[derive(Subcommand)]
 pub(crate) enum Schedule {
-    /// All payments to come, or what one account pays and is paid.
+    /// List all scheduled payments, or those to and from one account.
     #[command(after_help = "Examples:\n  mesh30k ledger schedule list\n  mesh30k ledger schedule list alice")]
     List {
-        /// An account (ftns1...) or the name of a key.
+        /// An account (ftns1...) or a key name.
         account: Option<String>,
     },
-    /// Call off payments of yours that are still to come; what was set aside for them comes back.
+    /// Cancel your remaining scheduled payments and release the reserved funds.
     #[command(after_help = "Example: mesh30k ledger schedule cancel \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key alice")]
     Cancel {
-        /// Name of the schedule.
+        /// Schedule ID.
         schedule: Hash,
-        /// The key that pays.
+        /// Key of the paying account.
         #[arg(long)]
         key: String,
     },
 }
 
-/// When it is paid, if not at once.
+/// Options for scheduling a payment.
 #[derive(Args)]
 pub(crate) struct Timing {
-    /// Not before then: 2026-12-01T08:00Z (UTC), or +36h. The money is set aside at once.
+    /// Pay at this time, such as 2026-12-01T08:00Z (UTC) or +36h. The funds are reserved immediately.
     #[arg(long, value_name = "TIME")]
     at: Option<When>,
-    /// Again and again, so long after each other: 90s, 10m, 36h, 7d or 4w.
+    /// Repeat the payment at this interval, such as 90s, 10m, 36h, 7d or 4w.
     #[arg(long, value_name = "SPAN", requires = "at", requires = "times")]
     every: Option<Span>,
-    /// So often in all.
+    /// Total number of payments.
     #[arg(long, requires = "every", value_parser = clap::value_parser!(u32).range(2..=i64::from(MAX_SCHEDULED)))]
     times: Option<u32>,
 }
 
-/// Who pays whom what.
-pub(super) struct Order<'a> {
+/// A payment to send or schedule.
+pub(super) struct PaymentSpec<'a> {
     pub(super) from: &'a str,
     pub(super) to: AccountId,
     pub(super) amount: Uftns,
@@ -59,24 +59,24 @@ pub(super) struct Order<'a> {
 }
 
 impl Timing {
-    /// When the first payment is due, if it is one for later.
+    /// Returns the time of the first payment, or `None` for an immediate payment.
     pub(super) const fn at(&self) -> Option<When> {
         self.at
     }
 }
 
-/// Sets money aside for later payments.
-pub(super) fn set(session: &Session, order: Order<'_>, at: When, timing: &Timing) -> Result<()> {
-    let Order { from, to, amount, memo } = order;
+/// Schedules the payments and reserves their funds.
+pub(super) fn set(session: &Session, order: PaymentSpec<'_>, at: When, timing: &Timing) -> Result<()> {
+    let PaymentSpec { from, to, amount, memo } = order;
     let times = timing.times.unwrap_or(1);
     let every_ms = timing.every.map_or(0, |span| span.ms);
     let total = amount.checked_mul(u64::from(times));
-    let total = total.ok_or_else(|| UsageError(format!("{times} times {amount} is more than there can be")))?;
+    let total = total.ok_or_else(|| UsageError(format!("{times} times {amount} exceeds the maximum amount")))?;
     let wallet = session.wallet(from)?;
     let now = session.now()?;
-    let first_at = at.seen_at(now);
+    let first_at = at.resolve_at(now);
     if first_at <= now {
-        return Err(UsageError(format!("{} is past, it is {} on the ledger", utc(first_at), utc(now))).into());
+        return Err(UsageError(format!("{} is in the past; the ledger's time is {}", utc(first_at), utc(now))).into());
     }
     let op = ScheduleOperation { to, amount, times, first_at, every_ms, memo };
     let row = wallet.execute(Operation::Schedule(op), FINAL_TIMEOUT)?;
@@ -89,7 +89,7 @@ pub(super) fn set(session: &Session, order: Order<'_>, at: When, timing: &Timing
     };
     line(format!("{how_often} to {to} at {}", utc(first_at)));
     let named = row.created.join(" ");
-    line(format!("  {total} set aside as {named}: final in block {}", or_dash(row.height)));
+    line(format!("  {total} reserved as {named}: final in block {}", or_dash(row.height)));
     Ok(())
 }
 
@@ -98,7 +98,7 @@ impl Schedule {
         match self {
             Self::List { account } => list(session, account.as_deref()),
             Self::Cancel { schedule, key } => {
-                session.done(&key, Operation::Unschedule(Unschedule { schedule }), "payments called off")
+                session.done(&key, Operation::Unschedule(Unschedule { schedule }), "scheduled payments cancelled")
             }
         }
     }
@@ -120,13 +120,13 @@ fn list(session: &Session, account: Option<&str>) -> Result<()> {
         return json(&rows);
     }
     if rows.is_empty() {
-        line("No payment is to come.");
+        line("No payments are scheduled.");
     } else {
         let headings = ["next at", "amount", "left", "every", "from", "to", "memo", "schedule"];
         table(&headings, &[1, 2], rows.into_iter().map(cells).collect());
     }
     if from.is_some() {
-        line("There are more payments to come than are shown here.");
+        line("The list is truncated; more scheduled payments exist.");
     }
     Ok(())
 }

@@ -3,100 +3,100 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::units;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use mesh30k_api::auctions::{AuctionAnswer, AuctionRow, BidRow};
-use mesh30k_api::client::ClientError;
-use mesh30k_api::client::tasks::advised_reserve;
-use mesh30k_api::client::wallet::{Wallet, WalletError};
+use mesh30k_client::ClientError;
+use mesh30k_client::tasks::advised_reserve;
+use mesh30k_client::wallet::{Wallet, WalletError};
 use mesh30k_ledger::features::auction::AuctionRecord;
 use mesh30k_ledger::features::escrow::EscrowStatus;
 use mesh30k_ledger::operation::{OpenAuction, Operation};
 use mesh30k_ledger::types::{AccountId, CarbonMass, Hash, TimeMs, Uftns};
 
 use super::{HOURS_MAX, all_pages};
-use crate::bids::{BidFolder, KeptBid};
+use crate::bids::{BidStore, StoredBid};
 use crate::cmd::task;
 use crate::exit::UsageError;
 use crate::output::{from_now, json, line, or_dash, percent, table};
 use crate::session::{FINAL_TIMEOUT, Names, Session};
+use crate::units;
 
-/// The longest a phase may be told to last: 30 days.
+/// Maximum duration of an auction phase: 30 days.
 const PHASE_SECONDS_MAX: u64 = 30 * 24 * 3_600;
 /// Pace at which the ledger's clock is looked at while a bid waits to be opened.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Work for the lowest of sealed bids.
+/// Run or bid in sealed-bid auctions for tasks.
 #[derive(Subcommand)]
 pub(crate) enum Auction {
-    /// Ask for sealed bids on a task of one part; locks the most it may cost.
+    /// Open an auction for a single-part task and lock the maximum price in escrow.
     #[command(
         after_help = "Example: mesh30k market auction open hello --max-price 2 --bid-seconds 600 --open-seconds 600 \
                             --key alice"
     )]
     Open(OpenArgs),
-    /// What takes bids, or has them opened.
+    /// List auctions in the bidding or reveal phase.
     #[command(after_help = "Examples:\n  mesh30k market auction list\n  mesh30k market auction list --all")]
     List {
-        /// Also those that are over.
+        /// Include auctions that have ended.
         #[arg(long)]
         all: bool,
     },
-    /// One auction: its phases, its bids, who won.
+    /// Show an auction's phases, bids and winner.
     #[command(after_help = "Example: mesh30k market auction show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
-        /// Its name.
+        /// Auction id.
         auction: Hash,
     },
-    /// Bid, sealed: nobody sees the price until you open it. The bid is kept beside the key, and lost with that file.
+    /// Place a sealed bid; revealing it later requires the file that is saved next to your key.
     #[command(after_help = "Example: mesh30k market auction bid \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --price 0.5 --carbon 2g --key \
                             keys/account.key")]
     Bid(BidArgs),
-    /// Open your bid, as it is kept beside the key. A bid that is not opened loses its bond.
+    /// Reveal your saved bid; an unrevealed bid forfeits its bond.
     #[command(after_help = "Examples:\n  mesh30k market auction reveal \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key keys/account.key\n  \
                             mesh30k market auction reveal \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --wait --key keys/account.key")]
     Reveal {
-        /// Name of the auction.
+        /// Auction id.
         auction: Hash,
-        /// Wait until bids may be opened.
+        /// Wait for the reveal phase to start.
         #[arg(long)]
         wait: bool,
-        /// The key that bid.
+        /// The key that placed the bid.
         #[arg(long)]
         key: String,
     },
-    /// The bids kept beside a key that are still to be opened.
-    #[command(after_help = "Example: mesh30k market auction kept --key keys/account.key")]
-    Kept {
-        /// The key, or any other of its folder.
+    /// List a key's saved bids that have not been revealed yet.
+    #[command(after_help = "Example: mesh30k market auction saved --key keys/account.key")]
+    Saved {
+        /// The bidder's key, or any other key in the same directory.
         #[arg(long)]
         key: String,
     },
 }
 
-/// What is asked for.
+/// Arguments of `market auction open`.
 #[derive(Args)]
 pub(crate) struct OpenArgs {
     #[command(flatten)]
-    what: task::What,
-    /// The most that is paid for it, in FTNS; higher bids are not fit.
+    what: task::TaskInput,
+    /// Maximum price for the task, in FTNS; higher bids are rejected.
     #[arg(long)]
     max_price: Uftns,
-    /// Held for carbon charge, premium and royalty, in FTNS; what the node advises, when not given.
+    /// Reserve for the carbon charge, premium and royalty, in FTNS; defaults to the node's estimate.
     #[arg(long)]
     reserve: Option<Uftns>,
-    /// How long sealed bids are taken.
+    /// Duration of the bidding phase, in seconds.
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=PHASE_SECONDS_MAX))]
     bid_seconds: u64,
-    /// How long they may be opened afterwards.
+    /// Duration of the reveal phase, in seconds.
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=PHASE_SECONDS_MAX))]
     open_seconds: u64,
-    /// How long the winner has for the work, once bids are opened; what is not paid by then comes back.
+    /// Hours that the winner has for the work after the reveal phase; unpaid funds are then refunded.
     #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
     hours: u64,
     /// The key that pays.
@@ -104,16 +104,16 @@ pub(crate) struct OpenArgs {
     key: String,
 }
 
-/// What is bid.
+/// Arguments of `market auction bid`.
 #[derive(Args)]
 pub(crate) struct BidArgs {
-    /// Name of the auction.
+    /// Auction id.
     auction: Hash,
-    /// For the whole task, in FTNS.
+    /// Price for the whole task, in FTNS.
     #[arg(long)]
     price: Uftns,
-    /// The footprint you expect: a number with t, kg, g, mg or ug. It counts into the score, and how near the receipt comes to it
-    /// counts into later ones.
+    /// Predicted carbon footprint: a number with t, kg, g, mg or ug. It affects this bid's score, and its accuracy
+    /// affects the scores of your later bids.
     #[arg(long)]
     carbon: CarbonMass,
     /// The key of the node's account that will do the work.
@@ -129,7 +129,7 @@ impl Auction {
             Self::Show { auction } => show(session, &auction),
             Self::Bid(args) => bid(session, &args),
             Self::Reveal { auction, wait, key } => reveal(session, &auction, wait, &key),
-            Self::Kept { key } => kept(session, &key),
+            Self::Saved { key } => kept(session, &key),
         }
     }
 }
@@ -165,7 +165,7 @@ fn open(session: &Session, args: &OpenArgs) -> Result<()> {
 /// How far block time may be ahead of the last final block's when nothing happens.
 const BLOCK_SECONDS: u64 = 5;
 
-/// Where an auction stands.
+/// The phase of an auction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Takes sealed bids.
@@ -199,7 +199,7 @@ fn phase_words(record: &AuctionRecord, now: TimeMs) -> String {
 fn list(session: &Session, all: bool) -> Result<()> {
     let client = session.client()?;
     let now = client.status()?.final_time;
-    let (mut rows, is_cut) = all_pages(&client, "/v1/auctions", |row: &AuctionRow| row.auction)?;
+    let (mut rows, is_truncated) = all_pages(&client, "/v1/auctions", |row: &AuctionRow| row.auction)?;
     rows.retain(|row| all || phase(&row.record, now) != Phase::Over);
     if session.wants_json() {
         return json(&rows);
@@ -216,7 +216,7 @@ fn list(session: &Session, all: bool) -> Result<()> {
         vec![auction.to_string(), phase, bids, record.max_price.to_string(), names.of(&record.opener)]
     });
     table(&["auction", "phase", "bids", "at most", "opener"], &[3], cells.collect());
-    if is_cut {
+    if is_truncated {
         line("There are more auctions than are shown here.");
     }
     Ok(())
@@ -303,7 +303,7 @@ fn bid(session: &Session, args: &BidArgs) -> Result<()> {
         return Err(UsageError(format!("--price is {price}, this auction takes 0.000001 FTNS to {most}")).into());
     }
     let wallet = session.wallet(key)?;
-    let folder = BidFolder::beside(&session.key_folder(key)?);
+    let folder = BidStore::beside(&session.key_folder(key)?);
     let bidder = wallet.account();
     let path = folder.path(auction, &bidder);
     let (kept, is_new) = match folder.find(auction, &bidder)? {
@@ -315,7 +315,7 @@ fn bid(session: &Session, args: &BidArgs) -> Result<()> {
                 format!("a bid of {} on this auction is kept in {file}; a sealed bid can't be changed", kept.price);
             return Err(UsageError(text).into());
         }
-        None => (KeptBid::new(*auction, bidder, *price, carbon.0)?, true),
+        None => (StoredBid::new(*auction, bidder, *price, carbon.0)?, true),
     };
     if is_new {
         folder.keep(&kept)?;
@@ -347,13 +347,13 @@ const fn is_refused(error: &WalletError) -> bool {
 }
 
 /// Whether the ledger has this very bid.
-fn is_sealed(wallet: &Wallet, kept: &KeptBid) -> Result<bool> {
+fn is_sealed(wallet: &Wallet, kept: &StoredBid) -> Result<bool> {
     let answer = wallet.client().auction(&kept.auction)?;
     Ok(answer.record.bids.get(&kept.bidder).is_some_and(|bid| bid.sealed == kept.seal().sealed))
 }
 
 fn reveal(session: &Session, auction: &Hash, wait: bool, key: &str) -> Result<()> {
-    let (folder, bidder) = (BidFolder::beside(&session.key_folder(key)?), session.account(key)?);
+    let (folder, bidder) = (BidStore::beside(&session.key_folder(key)?), session.account(key)?);
     let kept = folder.find(auction, &bidder)?.ok_or_else(|| missing(&folder, auction, &bidder))?;
     let seen = answer(session, auction)?;
     if wait {
@@ -370,7 +370,7 @@ fn reveal(session: &Session, auction: &Hash, wait: bool, key: &str) -> Result<()
     Ok(())
 }
 
-fn missing(folder: &BidFolder, auction: &Hash, bidder: &AccountId) -> UsageError {
+fn missing(folder: &BidStore, auction: &Hash, bidder: &AccountId) -> UsageError {
     let path = folder.path(auction, bidder);
     UsageError(format!("no bid of this key on this auction is kept: {} is not there", path.display()))
 }
@@ -389,9 +389,9 @@ fn wait_until_opening(session: &Session, record: &AuctionRecord) -> Result<()> {
 }
 
 fn kept(session: &Session, key: &str) -> Result<()> {
-    let bids = BidFolder::beside(&session.key_folder(key)?).list()?;
+    let bids = BidStore::beside(&session.key_folder(key)?).list()?;
     if session.wants_json() {
-        return json(&bids.iter().map(KeptBid::open).collect::<Vec<_>>());
+        return json(&bids.iter().map(StoredBid::open).collect::<Vec<_>>());
     }
     if bids.is_empty() {
         line("No bid is kept beside this key.");
@@ -407,9 +407,11 @@ fn kept(session: &Session, key: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use mesh30k_ledger::features::pricing::ChargeTerms;
     use std::collections::BTreeMap;
+
+    use mesh30k_ledger::features::pricing::ChargeTerms;
+
+    use super::*;
 
     #[test]
     fn an_auction_goes_through_its_phases_by_the_ledgers_clock() {

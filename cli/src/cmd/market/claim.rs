@@ -19,83 +19,83 @@ use clap::{Subcommand, ValueEnum};
 /// Bytes of a task receipt, at most.
 const RECEIPT_BYTES_MAX: usize = 4_096;
 
-/// Payment without the requester, disputes, rulings.
+/// Claim payment from an escrow, dispute a claim, or rule on a dispute.
 #[derive(Subcommand)]
 pub(crate) enum Claim {
-    /// Ask, as the seller, for the price of content that was handed over.
+    /// Claim payment for content that you delivered as the seller.
     #[command(after_help = "Example: mesh30k market claim delivery \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key alice")]
     Delivery {
-        /// Name of the order.
+        /// Order id.
         order: EscrowId,
         /// The seller's key.
         #[arg(long)]
         key: String,
     },
-    /// Ask, as the host, for the payment of a part that was done and not paid; the node asked must have its receipt.
+    /// Claim payment for an unpaid task part that you hosted; the queried node must have its receipt.
     #[command(after_help = "Example: mesh30k market claim part \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e 0 --key keys/account.key")]
     Part {
-        /// The task's escrow.
+        /// Id of the task's escrow.
         escrow: EscrowId,
-        /// Which part, counted from 0.
+        /// Index of the task part, starting at 0.
         part: u32,
         /// The key of the host's account.
         #[arg(long)]
         key: String,
     },
-    /// Dispute, as the opener, a claim on your escrow; a panel of three reviewers rules on it.
+    /// Dispute a claim on an escrow that you opened; a panel of three reviewers decides.
     #[command(after_help = "Example: mesh30k market claim dispute \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --part 3 --key bob")]
     Dispute {
-        /// The escrow, or the order.
+        /// Escrow id or order id.
         escrow: EscrowId,
-        /// Which part, counted from 0.
+        /// Index of the task part, starting at 0.
         #[arg(long, default_value_t = 0)]
         part: u32,
-        /// The opener's key; it answers with a bond.
+        /// The key that opened the escrow; its account posts a dispute bond.
         #[arg(long)]
         key: String,
     },
-    /// Rule, as one of the panel, on a disputed claim; two alike decide.
+    /// Rule on a disputed claim (panel members only); two matching rulings decide it.
     #[command(after_help = "Example: mesh30k market claim rule \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e pay --key keys/account.key")]
     Rule {
-        /// The escrow, or the order.
+        /// Escrow id or order id.
         escrow: EscrowId,
-        /// pay, when the work was done; refuse, when it was not: that costs the worker a part of its bond.
+        /// Your ruling: pay if the work was done, otherwise refuse. A refused claim slashes the worker's bond.
         ruling: Ruling,
-        /// Which part, counted from 0.
+        /// Index of the task part, starting at 0.
         #[arg(long, default_value_t = 0)]
         part: u32,
         /// The reviewer's key.
         #[arg(long)]
         key: String,
     },
-    /// The claims on an escrow: who asks, who disputes, who is to rule, what was decided.
+    /// Show an escrow's claims with their disputes, panels and rulings.
     #[command(after_help = "Example: mesh30k market claim show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
-        /// The escrow, or the order.
+        /// Escrow id or order id.
         escrow: EscrowId,
     },
-    /// Claims that may be disputed or wait for a ruling.
+    /// List claims that can still be disputed or are awaiting a ruling.
     #[command(
         after_help = "Examples:\n  mesh30k market claim list\n  mesh30k market claim list --panel keys/account.key"
     )]
     List {
-        /// Only those whose panel this account sits on and has not ruled in (ftns1... or a key).
+        /// Show only claims that await a ruling from this panel member (ftns1... or a key).
         #[arg(long, value_name = "ACCOUNT")]
         panel: Option<String>,
     },
 }
 
-/// What one of a panel says.
+/// A panel member's ruling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Ruling {
-    /// The work was done.
+    /// Pay the worker, because the work was done.
     Pay,
-    /// It was not.
+    /// Reject the claim, because the work was not done.
     Refuse,
 }
 
@@ -121,7 +121,7 @@ impl Claim {
             }
             Self::Rule { escrow, ruling, part, key } => {
                 let op = RuleClaim { escrow, part, pay: ruling == Ruling::Pay };
-                session.told(&key, Operation::RuleClaim(op))
+                session.execute_and_print(&key, Operation::RuleClaim(op))
             }
             Self::Show { escrow } => show(session, &escrow),
             Self::List { panel } => list(session, panel.as_deref()),
@@ -233,7 +233,7 @@ fn list(session: &Session, panel: Option<&str>) -> Result<()> {
         ]
     });
     table(&["escrow", "part", "stands", "ends", "worker"], &[1], cells.collect());
-    if answer.is_cut {
+    if answer.is_truncated {
         line("There are more claims than are shown here.");
     }
     Ok(())

@@ -10,43 +10,43 @@ use super::{HOURS_MAX, capability, hours_ahead};
 use crate::exit::UsageError;
 use crate::session::Session;
 
-/// What is offered.
+/// Arguments of `market offer`.
 #[derive(Args)]
 pub(crate) struct OfferArgs {
-    /// model, data, compute, or agent:N.
+    /// Kind of listing: model, data, compute, or agent:N.
     kind: String,
-    /// One line of at most 80 bytes.
+    /// Title: one line of at most 80 bytes.
     title: String,
-    /// For one use or one part, in FTNS.
+    /// Price per use or per task part, in FTNS.
     #[arg(long)]
     price: Uftns,
-    /// Registered content that is sold, or the hash of a description of the work.
+    /// Hash of the registered content to sell, or of a description of the work.
     #[arg(long, default_value_t = Hash::ZERO)]
     content: Hash,
-    /// What it can do; work names one.
+    /// Capability offered; required for work listings.
     #[arg(long)]
     capability: Option<String>,
-    /// Where it is (ISO 3166 alpha-2).
+    /// Region, as an ISO 3166 alpha-2 code.
     #[arg(long)]
     region: Option<Region>,
-    /// unstated, grid, contracted or on-site.
+    /// Energy source: unstated, grid, contracted or on-site.
     #[arg(long, default_value = "unstated")]
     energy: EnergySource,
-    /// What else there is to say, at most 1,024 bytes.
+    /// Description, at most 1,024 bytes.
     #[arg(long, default_value = "")]
     about: String,
-    /// How long it stands.
+    /// Hours until the listing expires.
     #[arg(long, default_value_t = 30 * 24, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
     hours: u64,
-    /// The seller's key; of work, that of the node's account.
+    /// The seller's key; for work listings, the key of the node's account.
     #[arg(long)]
     key: String,
 }
 
-/// What becomes different of which listing.
+/// Arguments of `market change`.
 #[derive(Args)]
 pub(crate) struct ChangeArgs {
-    /// Name of the listing.
+    /// Listing id.
     listing: Hash,
     #[command(flatten)]
     changes: Changes,
@@ -55,32 +55,32 @@ pub(crate) struct ChangeArgs {
     key: String,
 }
 
-/// What is different from now on, at least one thing.
+/// The listing fields to update; at least one is required.
 #[derive(Args)]
 #[group(required = true, multiple = true)]
 struct Changes {
-    /// One line of at most 80 bytes.
+    /// New title: one line of at most 80 bytes.
     #[arg(long)]
     title: Option<String>,
-    /// For one use or one part, in FTNS.
+    /// New price per use or per task part, in FTNS.
     #[arg(long)]
     price: Option<Uftns>,
-    /// Other registered content, or the hash of another description; reviewed anew.
+    /// New hash of the registered content or work description; resets the listing to unreviewed.
     #[arg(long)]
     content: Option<Hash>,
-    /// What it can do.
+    /// New capability.
     #[arg(long)]
     capability: Option<String>,
-    /// Where it is (ISO 3166 alpha-2).
+    /// New region, as an ISO 3166 alpha-2 code.
     #[arg(long)]
     region: Option<Region>,
-    /// unstated, grid, contracted or on-site.
+    /// New energy source: unstated, grid, contracted or on-site.
     #[arg(long)]
     energy: Option<EnergySource>,
-    /// What else there is to say, at most 1,024 bytes.
+    /// New description, at most 1,024 bytes.
     #[arg(long)]
     about: Option<String>,
-    /// How long it stands, from now.
+    /// Hours from now until the listing expires.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
     hours: Option<u64>,
 }

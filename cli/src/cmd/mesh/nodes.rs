@@ -1,4 +1,4 @@
-//! `mesh30k mesh nodes`.
+//! `mesh30k mesh nodes`: lists nodes with their reachability and version.
 
 use anyhow::Result;
 

@@ -1,10 +1,10 @@
-//! `mesh30k mesh slow`.
+//! `mesh30k mesh slow`: lists the slowest agents and their bottlenecks.
 
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::mesh::SlowRow;
-use mesh30k_core::registry::Bottleneck;
 use mesh30k_ledger::types::{AgentId, ClusterId, SectorId};
+use mesh30k_membership_core::impedance::Bottleneck;
 use mesh30k_terminal::millis;
 
 use crate::output::{json, line, table};
@@ -12,16 +12,16 @@ use crate::session::Session;
 
 #[derive(Args)]
 pub(crate) struct Slow {
-    /// Only this sector.
+    /// Show only this sector.
     #[arg(long)]
     sector: Option<SectorId>,
-    /// Only this cluster, such as 3-2.
+    /// Show only this cluster, such as 3-2.
     #[arg(long)]
     cluster: Option<ClusterId>,
-    /// Only this one.
+    /// Show only this agent.
     #[arg(long)]
     agent: Option<AgentId>,
-    /// Rows at most.
+    /// Maximum number of rows.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
 }
@@ -37,15 +37,15 @@ impl Slow {
             return json(&agents);
         }
         if agents.is_empty() {
-            line("No machine works there; `mesh30k mesh agents` shows all in any state.");
+            line("No working machine agents match; `mesh30k mesh agents` lists agents in any state.");
             return Ok(());
         }
-        let headings = ["agent", "cluster", "node", "needs", "of that", "goes to", "tasks"];
+        let headings = ["agent", "cluster", "node", "impedance", "bottleneck", "cause", "tasks"];
         table(&headings, &[0, 2, 3, 4], agents.iter().map(cells).collect());
         line(if agents.iter().any(|row| row.is_routed_around) {
-            "Who is too slow is routed around without an order, until it is quick again."
+            "Tasks are automatically routed around slow agents until they recover."
         } else {
-            "None is too slow for tasks; who becomes so is routed around without an order."
+            "No agent is too slow for tasks. Slow agents are routed around automatically."
         });
         Ok(())
     }
@@ -53,13 +53,13 @@ impl Slow {
 
 fn cells(row: &SlowRow) -> Vec<String> {
     let cause = match row.bottleneck {
-        Bottleneck::Network => "the network".to_owned(),
-        Bottleneck::Processing => "its own work".to_owned(),
-        Bottleneck::Queue => format!("a queue of {}", row.queue_depth),
+        Bottleneck::Network => "network".to_owned(),
+        Bottleneck::Processing => "processing".to_owned(),
+        Bottleneck::Queue => format!("queue of {}", row.queue_depth),
         Bottleneck::NetworkSpread => "network jitter".to_owned(),
-        Bottleneck::ProcessingSpread => "unsteady work".to_owned(),
+        Bottleneck::ProcessingSpread => "processing jitter".to_owned(),
     };
-    let tasks = if row.is_routed_around { "routed around" } else { "gets them" };
+    let tasks = if row.is_routed_around { "routed around" } else { "eligible" };
     vec![
         row.agent.to_string(),
         row.cluster.to_string(),

@@ -1,10 +1,10 @@
-//! The genesis of a public network: its defaults, and what each introduction adds. Pure.
+//! Builds the genesis of a public network from default values and the founders' introduction files. Performs no I/O.
 
 use anyhow::{Result, ensure};
 use mesh30k_config::NetworkDescription;
-use mesh30k_ledger::features::governance::Office;
+use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
-use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisOffice, GenesisPools};
+use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operators::Operators;
@@ -15,16 +15,17 @@ use mesh30k_ledger::types::{AccountId, ChainId, NodeId, TimeMs, Uftns};
 use super::introduction::{Introduction, Role};
 
 const DAY_MS: u64 = 86_400_000;
-/// Where a public network differs from the ledger's defaults.
+/// Ledger parameter overrides for a public network.
 const PARAMETERS: [(Parameter, u64); 4] = [
     (Parameter::VotingMs, 3 * DAY_MS),
     (Parameter::TimelockMs, 2 * DAY_MS),
-    // Three of seven founders: more than somebody holds who is operator and validator at once.
+    // With seven equal founder accounts, the quorum is three accounts. One person has at most two (operator and
+    // validator), and so cannot reach it alone.
     (Parameter::QuorumPpm, 334_000),
-    // The treasury is for newcomers; as dividends it would go to the founders.
+    // Disable treasury dividends. They would pay the founders money that is meant for new nodes' starter grants.
     (Parameter::DividendTreasuryPpm, 0),
 ];
-/// What each operator and validator owns, and votes with.
+/// Initial balance of each operator and validator. The balance is also their voting power.
 const FOUNDER_BALANCE: Uftns = Uftns::ftns(100_000);
 const POOLS: GenesisPools = GenesisPools {
     treasury: Uftns::ftns(1_000_000),
@@ -33,7 +34,7 @@ const POOLS: GenesisPools = GenesisPools {
 };
 const SUPPLY_CAP: Uftns = Uftns::ftns(1_000_000_000);
 
-/// A network with nobody in it.
+/// Creates a network without founders.
 pub(super) fn begin(
     chain: ChainId,
     time: TimeMs,
@@ -51,29 +52,30 @@ pub(super) fn begin(
         regions: tables::regions()?,
         pools: POOLS,
         supply_cap: SUPPLY_CAP,
-        offices: Vec::new(),
+        roles: Vec::new(),
     };
     Ok(NetworkDescription::of(genesis, Vec::new()))
 }
 
-/// Gives somebody the role they introduced themselves for; every node is one to meet first.
+/// Adds a person to the network in the role given by their introduction file. Any node in that file becomes a bootstrap
+/// node.
 pub(super) fn add(network: &mut NetworkDescription, introduction: &Introduction) -> Result<()> {
-    ensure!(!has(network, introduction)?, "it is in the network file already");
+    ensure!(!has(network, introduction)?, "it is already in the network file");
     match &introduction.role {
         Role::Operator { key } => {
             add_founder(network, &introduction.name, *key)?;
             network.genesis.operators.keys.push(*key);
         }
         Role::Validator { account_key, validator_key, node } => {
-            ensure!(validator_key.is_valid(), "{validator_key} is no Ed25519 key");
+            ensure!(validator_key.is_valid(), "{validator_key} is not a valid Ed25519 key");
             let account = add_founder(network, &introduction.name, *account_key)?;
             let genesis = &mut network.genesis;
             genesis.nodes.push(GenesisNode { account, registration: node.clone(), renewable_ppm: 0 });
             let node = NodeId(genesis.nodes.len() as u64);
             genesis.validators.0.push(Validator { node, key: *validator_key, account });
-            // For the first term, until votes have appointed others.
-            let offices = [Office::Oracle, Office::Reviewer, Office::Guardian];
-            genesis.offices.extend(offices.map(|office| GenesisOffice { office, account }));
+            // Validators hold these roles for the first term, until governance appoints others.
+            let roles = [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian];
+            genesis.roles.extend(roles.map(|role| GenesisRole { role, account }));
         }
         Role::Bootstrap { .. } => {}
     }
@@ -84,10 +86,11 @@ pub(super) fn add(network: &mut NetworkDescription, introduction: &Introduction)
 fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> Result<AccountId> {
     ensure!(
         network.edition == 1,
-        "the genesis is signed and stays as it is; bootstrap nodes can still be added, validators come by `mesh30k gov seat`"
+        "the genesis is signed and cannot change; you can still add bootstrap nodes, or propose validators \
+         with `mesh30k gov seat`"
     );
-    ensure!(key.is_valid(), "{key} is no Ed25519 key");
-    ensure!(!network.founders.contains_key(&key), "its key {key} was handed in before");
+    ensure!(key.is_valid(), "{key} is not a valid Ed25519 key");
+    ensure!(!network.founders.contains_key(&key), "key {key} belongs to an existing founder");
     network.founders.insert(key, name.to_owned());
     let policy = KeyPolicy::single(key);
     let account = policy.account();
@@ -95,7 +98,7 @@ fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> 
     Ok(account)
 }
 
-/// Whether the network has somebody under their name, with their own keys.
+/// Returns whether the network includes this introduction, with the same name and keys.
 pub(super) fn has(network: &NetworkDescription, introduction: &Introduction) -> Result<bool> {
     let genesis = &network.genesis;
     let is_named = |key| network.founders.get(key) == Some(&introduction.name);

@@ -1,4 +1,4 @@
-//! What a person hands in to be part of a network: public keys and addresses, nothing secret.
+//! Introduction files: a founder's public keys and addresses, shared to create a network. They contain no secrets.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU16;
@@ -20,13 +20,13 @@ use crate::files::{create, read_json};
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// Largest introduction.
+/// Maximum size of an introduction file.
 const BYTES_MAX: u64 = 16 << 10;
 
-/// One person in one role.
+/// The contents of an introduction file: one person's name, role and public keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Introduction {
-    /// The same in all files of one person.
+    /// The person's name, which must be the same in all their introductions.
     pub(super) name: String,
     #[serde(flatten)]
     pub(super) role: Role,
@@ -42,16 +42,16 @@ pub(super) enum Role {
 
 #[derive(Subcommand)]
 pub(crate) enum Introduce {
-    /// As one of those who sign the network file, freeze and thaw.
+    /// Introduce yourself as an operator: a person who signs the network file and can freeze or thaw the mesh.
     #[command(after_help = "Example: mesh30k network introduce operator ana --key ana")]
     Operator {
         #[command(flatten)]
         person: Person,
-        /// Your key, made by `key new`.
+        /// Your key, created with `key new`.
         #[arg(long, default_value = "operator")]
         key: String,
     },
-    /// With a node that certifies blocks; run this on its machine.
+    /// Introduce a validator node; run this on the node's machine.
     #[command(
         after_help = "Example: mesh30k network introduce validator dan --dir node --address /ip4/192.0.2.4/tcp/7430 --region KE"
     )]
@@ -60,11 +60,11 @@ pub(crate) enum Introduce {
         person: Person,
         #[command(flatten)]
         machine: Machine,
-        /// Where the machine stands: two letters of ISO 3166.
+        /// Country code of the machine's location (ISO 3166 alpha-2).
         #[arg(long)]
         region: Region,
     },
-    /// With a node that newcomers meet first; run this on its machine.
+    /// Introduce a bootstrap node; run this on the node's machine.
     #[command(
         after_help = "Example: mesh30k network introduce bootstrap hal --dir node --address /dns4/example.org/tcp/7430"
     )]
@@ -78,19 +78,19 @@ pub(crate) enum Introduce {
 
 #[derive(Args)]
 pub(crate) struct Person {
-    /// What the others call you; the same in all your files.
+    /// Your name; use the same one in all your introductions.
     name: KeyName,
-    /// Where the file is written; NAME.json when not given.
+    /// Output file [default: NAME.json]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
 #[derive(Args)]
 pub(crate) struct Machine {
-    /// The node's folder; it is made with its keys if it is not there.
+    /// Data directory of the node; it is created with new keys if missing.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Where others dial it; may be repeated.
+    /// Public address at which other nodes dial this node; can be repeated.
     #[arg(long = "address", value_name = "MULTIADDR", required = true, value_parser = address)]
     addresses: Vec<String>,
 }
@@ -109,7 +109,7 @@ impl Introduce {
         if session.wants_json() {
             return json(&introduction);
         }
-        line(format!("Hand in {}; it holds nothing secret.", out.display()));
+        line(format!("Send {} to the founder who assembles the network file. It contains no secrets.", out.display()));
         Ok(())
     }
 }
@@ -131,7 +131,7 @@ impl Machine {
 
     fn bootstrap(self) -> Result<Role> {
         let keys = datadir::keys_of(&self.dir);
-        // A folder that is there is not taken: its node may be running.
+        // Do not lock an existing directory, because its node may be running.
         if !keys.is_dir() {
             DataDir::open(&self.dir)?;
         }
@@ -142,12 +142,13 @@ impl Machine {
 
 impl Introduction {
     pub(super) fn read(path: &Path) -> Result<Self> {
-        let read: Self = read_json(path, BYTES_MAX, "made by `mesh30k network introduce`")?;
-        read.name.parse::<KeyName>().with_context(|| format!("{} names nobody", path.display()))?;
+        let read: Self = read_json(path, BYTES_MAX, "an introduction created by `mesh30k network introduce`")?;
+        read.name.parse::<KeyName>().with_context(|| format!("{} has an invalid name", path.display()))?;
         Ok(read)
     }
 
-    /// How newcomers dial its node, if it has one. An address that can't be parsed would keep every node from starting.
+    /// Returns the bootstrap entry for the person's node, if any. Validates the addresses, because one invalid address
+    /// in the network file would stop every node from starting.
     pub(super) fn bootstrap_node(&self) -> Result<Option<BootstrapNode>> {
         let (key, addresses) = match &self.role {
             Role::Operator { .. } => return Ok(None),
@@ -155,8 +156,11 @@ impl Introduction {
             Role::Bootstrap { transport_key, addresses } => (transport_key.0.as_slice(), addresses),
         };
         let found = addresses.len();
-        ensure!((1..=MAX_ADDRESSES).contains(&found), "a node has 1 to {MAX_ADDRESSES} addresses, not {found}");
-        let peer = peer_of(key).context("its transport key is no Ed25519 key")?;
+        ensure!(
+            (1..=MAX_ADDRESSES).contains(&found),
+            "a node must have 1 to {MAX_ADDRESSES} addresses, but this one has {found}"
+        );
+        let peer = peer_of(key).context("the transport key is not a valid Ed25519 key")?;
         let addresses = addresses.iter().map(|text| Ok(format!("{}/p2p/{peer}", address(text)?)));
         Ok(Some(BootstrapNode { name: self.name.clone(), addresses: addresses.collect::<Result<_>>()? }))
     }
@@ -172,6 +176,9 @@ fn address(text: &str) -> Result<String> {
     let parts: Vec<&str> = text.split('/').collect();
     let is_address =
         matches!(parts[..], ["", kind, host, "tcp", port] if is_host(kind, host) && port.parse::<NonZeroU16>().is_ok());
-    ensure!(is_address, "others can't dial {text}; write /ip4/192.0.2.1/tcp/7430, or /ip6/.. or /dns4/.. likewise");
+    ensure!(
+        is_address,
+        "other nodes can't dial {text}; use an address such as /ip4/192.0.2.1/tcp/7430 (or /ip6/..., /dns4/...)"
+    );
     Ok(text.to_owned())
 }

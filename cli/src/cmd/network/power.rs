@@ -1,4 +1,7 @@
-//! What each founder could do alone. Pure, and read from the genesis itself, which may have been edited by hand.
+//! Checks that no single founder controls the network.
+//!
+//! The checks inspect the genesis rather than the introduction files, because the genesis may have been edited by hand.
+//! They perform no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,13 +12,13 @@ use mesh30k_ledger::types::AccountId;
 
 use crate::output::percent;
 
-/// The fewest of which one may lie or fail.
+/// The smallest validator set that tolerates one faulty or Byzantine member.
 const VALIDATORS_MIN: usize = 4;
 const OPERATORS_MIN: usize = 3;
-/// Holds whatever no founder's name stands by.
-const UNNAMED: &str = "somebody unnamed";
+/// Placeholder name for keys that belong to no named founder. All such keys count as one person.
+const UNNAMED: &str = "an unnamed founder";
 
-/// What is in one person's hand.
+/// One founder's operator keys, validator seats and voting power.
 #[derive(Debug, Default)]
 pub(super) struct Power {
     pub(super) operator_keys: usize,
@@ -23,25 +26,26 @@ pub(super) struct Power {
     pub(super) votes_ppm: u64,
 }
 
-/// Why a network is not fit for the public.
+/// A reason why a network is too centralised to publish.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum PowerError {
-    #[error("a public network needs {min} {what}, this has {found}; `mesh30k network add` takes more")]
+    #[error("a public network needs {min} {what}, but this one has {found}; add more with `mesh30k network add`")]
     TooFew { what: &'static str, found: usize, min: usize },
-    #[error("{0} alone could freeze the network; begin anew with a higher --threshold")]
+    #[error("{0} alone could freeze the network; create it again with a higher --threshold")]
     Freezes(String),
     #[error("without {0} the other operators could not thaw the network; add an operator")]
     Blocks(String),
-    #[error("{0} alone could stop the chain; add validators of other people")]
+    #[error("{0} alone could stop the chain; add validators run by other people")]
     Stops(String),
     #[error(
-        "{name} alone could pass a vote, with {} of all votes at a quorum of {}; add founders, or begin anew with a higher quorum_ppm",
+        "{name} alone could pass a vote, with {} of the voting power and a quorum of {}; add founders, or \
+         create the network again with a higher quorum_ppm",
         percent(*votes_ppm), percent(*quorum_ppm)
     )]
     Passes { name: String, votes_ppm: u64, quorum_ppm: u64 },
 }
 
-/// By name; the files of one name count together.
+/// Returns each founder's power by name. Introduction files with the same name count as one person.
 pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> {
     let genesis = &network.genesis;
     let owners: BTreeMap<AccountId, &str> =
@@ -62,7 +66,7 @@ pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> 
     powers
 }
 
-/// That nothing depends on one person.
+/// Checks that no single person can control or block the network.
 pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
     let genesis = &network.genesis;
     let (operators, validators) = (genesis.operators.keys.len(), genesis.validators.len());
@@ -81,7 +85,8 @@ pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
         } else if validators - seats < genesis.validators.quorum() {
             Err(PowerError::Stops(name))
         } else if votes_ppm >= quorum_ppm.min(500_000) {
-            // With the quorum one wins while the others sleep, with half of all votes whatever they say.
+            // A founder who reaches the quorum alone can pass a proposal if no one else votes. A founder with half of
+            // the voting power can always pass one.
             Err(PowerError::Passes { name, votes_ppm, quorum_ppm })
         } else {
             Ok(())

@@ -1,4 +1,4 @@
-//! A network file for people to read.
+//! Prints a network file in human-readable form.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::output::{json, line, or_dash, percent, table};
 use crate::session::Session;
 use crate::units::ftns;
 
-/// Where a file stands after a step, and what comes next.
+/// Prints a summary of the file and the next step to take.
 pub(super) fn progress(session: &Session, file: &NetworkFile, path: &Path) -> Result<()> {
     if session.wants_json() {
         return as_json(file);
@@ -22,14 +22,14 @@ pub(super) fn progress(session: &Session, file: &NetworkFile, path: &Path) -> Re
     let next = match power::check(file.description()) {
         Err(lack) => format!("Not complete: {lack}."),
         Ok(()) if file.verify_signatures().is_ok() => format!("{path} is ready to be published."),
-        Ok(()) => format!("Pass it on to an operator: mesh30k network sign {path} --key NAME"),
+        Ok(()) => format!("Next, an operator runs: mesh30k network sign {path} --key NAME"),
     };
     line("");
     mesh30k_terminal::wrap(&next, "", 80).iter().for_each(line);
     Ok(())
 }
 
-/// What an operator reads before signing.
+/// Prints everything that an operator should review before signing.
 pub(super) fn whole(session: &Session, file: &NetworkFile) -> Result<()> {
     if session.wants_json() {
         return as_json(file);
@@ -65,7 +65,7 @@ fn heading(file: &NetworkFile) {
     field("founders", format!("{} operators, {} validators", genesis.operators.keys.len(), genesis.validators.len()));
     field("checkpoint", or_dash(network.checkpoint.map(|at| format!("block {} ({})", at.height, at.block.short()))));
     field("expires", or_dash(network.expires));
-    let names = if signers.is_empty() { "nobody".to_owned() } else { signers.join(", ") };
+    let names = if signers.is_empty() { "none".to_owned() } else { signers.join(", ") };
     field("signed by", format!("{names} ({} needed)", genesis.operators.threshold));
 }
 

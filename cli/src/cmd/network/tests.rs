@@ -1,4 +1,4 @@
-//! Who may found a network together, and which of its files are believed.
+//! Tests of the rules for founding a network and of network file verification.
 
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::keys::SecretKey;
@@ -27,7 +27,8 @@ fn validator(name: char, seed: u8) -> Introduction {
     Introduction { name: name.into(), role: Role::Validator { account_key, validator_key, node } }
 }
 
-/// A letter a file; operators have the keys from 1 on, validators from 20.
+/// Creates a network. Each letter in `operators` and `validators` is the name of one founder. Key seeds start at 1 for
+/// operators and at 20 for validators.
 fn founded(threshold: u8, operators: &str, validators: &str) -> NetworkDescription {
     let mut network = founding::begin("test".parse().unwrap(), START, threshold, &[]).unwrap();
     for (name, seed) in operators.chars().zip(1..) {
@@ -57,7 +58,7 @@ fn changed(file: &NetworkFile, change: impl FnOnce(&mut Value)) -> Result<Networ
 }
 
 #[test]
-fn a_genesis_that_depends_on_one_person_is_refused() {
+fn rejects_genesis_controlled_by_one_founder() {
     check_genesis(&signed(seven(), &[])).unwrap();
     let verdict = |threshold, operators, validators| power::check(&founded(threshold, operators, validators));
     assert_eq!(verdict(2, "abc", "abcd"), Ok(()));
@@ -77,10 +78,10 @@ fn a_genesis_that_depends_on_one_person_is_refused() {
 }
 
 #[test]
-fn an_introduction_is_taken_once_and_found_again_unless_it_was_changed() {
+fn detects_duplicate_and_modified_introductions() {
     let refusal = |mut network, one| founding::add(&mut network, &one).unwrap_err().to_string();
     assert!(refusal(seven(), validator('d', 20)).contains("already"));
-    assert!(refusal(seven(), validator('h', 20)).contains("handed in before"));
+    assert!(refusal(seven(), validator('h', 20)).contains("belongs to an existing founder"));
     assert!(refusal(NetworkDescription { edition: 2, ..seven() }, validator('h', 30)).contains("gov seat"));
     let role = Role::Bootstrap { transport_key: key(30).public(), addresses: vec!["/ip4/0.0.0.0/tcp/7430".into()] };
     assert!(refusal(seven(), Introduction { name: "h".into(), role }).contains("can't dial"));
@@ -91,7 +92,7 @@ fn an_introduction_is_taken_once_and_found_again_unless_it_was_changed() {
 }
 
 #[test]
-fn a_file_needs_two_operators_and_stays_as_they_signed_it() {
+fn file_needs_threshold_signatures_and_detects_tampering() {
     let (mut one, two) = (signed(seven(), &[1, 1]), signed(seven(), &[3, 1]));
     two.verify(START).unwrap();
     assert!(matches!(one.verify(START), Err(NetworkFileError::TooFewSignatures { found: 1, threshold: 2 })));
@@ -109,7 +110,7 @@ fn a_file_needs_two_operators_and_stays_as_they_signed_it() {
 }
 
 #[test]
-fn later_keys_and_files_of_windows_are_read_and_later_formats_are_named() {
+fn parses_unknown_keys_and_crlf_but_rejects_newer_formats() {
     let mut later = changed(&signed(seven(), &[]), |file| file["network"]["motto"] = json!("later")).unwrap();
     [1, 2].into_iter().for_each(|seed| later.sign(&key(seed)).unwrap());
     let text = format!("\u{feff}{}", later.to_json().replace('\n', "\r\n"));
@@ -123,7 +124,7 @@ fn later_keys_and_files_of_windows_are_read_and_later_formats_are_named() {
 }
 
 #[test]
-fn a_file_has_its_time() {
+fn enforces_validity_period_and_protocol_version() {
     let (expires, ends, successor) = (Some(START.plus_ms(10)), Some(START.plus_ms(20)), Some("next.json".into()));
     let file = signed(NetworkDescription { expires, ends, successor, ..seven() }, &[1, 2]);
     assert!(matches!(file.verify(TimeMs(START.0 - 7_200_000)), Err(NetworkFileError::NotStarted { .. })));
@@ -135,15 +136,15 @@ fn a_file_has_its_time() {
 }
 
 #[test]
-fn only_a_later_edition_by_the_known_operators_takes_a_files_place() {
+fn successor_needs_later_edition_and_known_operators() {
     let (known, next) = (signed(seven(), &[1, 2]), NetworkDescription { edition: 2, ..seven() });
     let later = signed(next.clone(), &[2, 3]);
-    later.may_succeed(&known).unwrap();
-    known.may_succeed(&known).unwrap();
+    later.check_successor_of(&known).unwrap();
+    known.check_successor_of(&known).unwrap();
     assert_eq!(later.fingerprint(), known.fingerprint());
-    assert!(matches!(known.may_succeed(&later), Err(NetworkFileError::Superseded { found: 1, known: 2 })));
-    assert!(signed(next.clone(), &[3]).may_succeed(&known).is_err());
+    assert!(matches!(known.check_successor_of(&later), Err(NetworkFileError::Superseded { found: 1, known: 2 })));
+    assert!(signed(next.clone(), &[3]).check_successor_of(&known).is_err());
     let mut usurped = next;
     usurped.genesis.operators.keys = vec![key(8).public(), key(9).public()];
-    assert!(matches!(signed(usurped, &[8, 9]).may_succeed(&known), Err(NetworkFileError::Foreign { .. })));
+    assert!(matches!(signed(usurped, &[8, 9]).check_successor_of(&known), Err(NetworkFileError::Foreign { .. })));
 }

@@ -1,4 +1,7 @@
-//! `mesh30k node backup` and `restore`: all of a node that the mesh can't give back, and nothing by which it voted (ADR 0060).
+//! `mesh30k node backup` and `restore`.
+//!
+//! A backup holds the data that cannot be recovered from the mesh. It excludes the validator key and voting state (ADR
+//! 0060).
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -11,24 +14,26 @@ use mesh30k_config::{Layers, datadir};
 use mesh30k_keys::identity::VALIDATOR_KEY_FILE;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::Hash;
-use mesh30k_node::checkpoints::{HELD_FOLDER, OWN_FOLDER};
+use mesh30k_tasks::checkpoints::{OWN_CHECKPOINT_DIR, REPLICA_DIR};
 use serde_json::json;
 
 use super::{keys_of, layers};
 use crate::exit::{RefusedError, UsageError};
-use crate::node_folder::{CONFIG_FILE, GENESIS_FILE, NETWORK_FILE};
+use crate::node_dir::{CONFIG_FILE, GENESIS_FILE, NETWORK_FILE};
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// A backup is this line, the BLAKE3 hash of the rest, and its files by name.
+/// First line of a backup, identifying the file format. The BLAKE3 hash of the body follows, then the body itself. The
+/// body maps file names to contents.
 const HEAD: &[u8] = b"mesh30k backup 1\n";
 const BYTES_MAX: usize = 1 << 30;
-/// Taken where they are there. Not the tokens that spend: revoked ones would come back, and what they spent be forgotten.
+/// Files that are backed up if present. Spending tokens are left out, because a restore would undo revocations and
+/// reset their spending counters.
 const OPTIONAL: [&str; 4] = [NETWORK_FILE, "attached/agents.json", "evidence.json", "halted.json"];
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Works beside a running node, which replaces each of these files whole.
+/// Writes a backup. This is safe while the node runs, because the node replaces each file atomically.
 pub(super) fn backup(session: &Session, config_file: &Path, out: &Path) -> Result<()> {
     let config = layers(Some(config_file), &[])?.finish()?;
     let (dir, keys) = (&config.node.data_dir, keys_of(&config)?);
@@ -38,8 +43,9 @@ pub(super) fn backup(session: &Session, config_file: &Path, out: &Path) -> Resul
         ("store_id".to_owned(), dir.join("store_id")),
     ];
     paths.extend(OPTIONAL.iter().map(|name| ((*name).to_owned(), dir.join(name))).filter(|(_, path)| path.exists()));
-    // Restored, its checkpoints are copies among others, of which the newest counts.
-    for (folder, kept_as) in [(keys, "keys"), (dir.join(OWN_FOLDER), HELD_FOLDER)] {
+    // Back up the node's own agent checkpoints as replicas. A restored node then compares them with other nodes'
+    // replicas and uses the newest.
+    for (folder, kept_as) in [(keys, "keys"), (dir.join(OWN_CHECKPOINT_DIR), REPLICA_DIR)] {
         let names = names_in(&folder).with_context(|| format!("reading {}", folder.display()))?;
         let wanted = names.iter().filter(|name| *name != VALIDATOR_KEY_FILE && !name.ends_with(".part"));
         paths.extend(wanted.map(|name| (format!("{kept_as}/{name}"), folder.join(name))));
@@ -48,14 +54,14 @@ pub(super) fn backup(session: &Session, config_file: &Path, out: &Path) -> Resul
     for (name, path) in paths {
         files.insert(name, fs::read(&path).with_context(|| format!("reading {}", path.display()))?);
     }
-    ensure!(!out.exists(), UsageError(format!("{} exists already; name another file with --out", out.display())));
+    ensure!(!out.exists(), UsageError(format!("{} already exists; choose another file with --out", out.display())));
     create(&std::path::absolute(out)?, &pack(&files))?;
     read(out)?;
     if session.wants_json() {
         return json(&json!({ "backup": out, "files": Vec::from_iter(files.keys()) }));
     }
-    line(format!("{} files are in {}, read back and verified.", files.len(), out.display()));
-    line("It holds the node's keys unencrypted: whoever has it can spend what it earned.");
+    line(format!("Backed up {} files to {} and verified the backup.", files.len(), out.display()));
+    line("The backup contains unencrypted keys: anyone who has it can spend the node's funds.");
     Ok(())
 }
 
@@ -64,26 +70,29 @@ pub(super) fn restore(session: &Session, backup: &Path, dir: &Path) -> Result<()
     let config = String::from_utf8(files.remove(CONFIG_FILE).context("the backup has no configuration")?)?;
     let settings = || Layers::new().text(backup, &config);
     if let Some(pid) = datadir::holder(&settings()?.finish()?.node.data_dir) {
-        bail!(RefusedError(format!("this node still runs, as pid {pid}, and must never run twice; stop it first")));
+        bail!(RefusedError(format!("this node is still running as pid {pid} and must never run twice; stop it first")));
     }
     let is_empty = dir.read_dir().map_or(true, |mut entries| entries.next().is_none());
-    ensure!(is_empty, UsageError(format!("{} is not empty; name an empty or new folder with --dir", dir.display())));
+    ensure!(
+        is_empty,
+        UsageError(format!("{} is not empty; choose a new or empty directory with --dir", dir.display()))
+    );
     let moved = settings()?.flag("--dir", "node.data_dir", &dir.display().to_string())?;
     let moved = moved.flag("--dir", "network.genesis", &dir.join(GENESIS_FILE).display().to_string())?.to_text()?;
     files.iter().try_for_each(|(name, bytes)| create(&dir.join(name), bytes))?;
-    // Last: without it nobody runs what was restored by halves.
+    // Write the configuration last, so that a partially restored node cannot be started.
     let config = dir.join(CONFIG_FILE);
     create(&config, moved.as_bytes())?;
     if session.wants_json() {
         return json(&json!({ "config": config }));
     }
-    line("Verified and restored. It fetches the ledger and newer checkpoints by itself.");
-    line("If it was a validator it is none now. Once the old one is off for good:");
+    line("Verified and restored. The node will sync the ledger and newer agent checkpoints.");
+    line("Validator keys are not restored. Once the old node is permanently stopped, run:");
     line(format!("  mesh30k node run --config {}", config.display()));
     Ok(())
 }
 
-/// The files of a folder; none where there is no folder.
+/// Lists the file names in a directory. Returns an empty list if it does not exist.
 fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     let entries: Vec<_> = match folder.read_dir() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -107,8 +116,8 @@ fn create(path: &Path, bytes: &[u8]) -> Result<()> {
 fn read(path: &Path) -> Result<Files> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX as u64).read_to_end(&mut bytes));
-    read.with_context(|| format!("{} can't be read", path.display()))?;
-    unpack(&bytes).with_context(|| format!("{} is damaged, or no backup of a node; take another", path.display()))
+    read.with_context(|| format!("cannot read {}", path.display()))?;
+    unpack(&bytes).with_context(|| format!("{} is damaged or is not a node backup; use another backup", path.display()))
 }
 
 fn pack(files: &Files) -> Vec<u8> {
@@ -128,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flipped_bit_a_cut_and_a_name_that_leaves_the_folder_are_refused() {
+    fn rejects_corruption_truncation_and_path_traversal() {
         let named = |name: &str| Files::from([(name.to_owned(), b"00ff".to_vec())]);
         let whole = pack(&named("keys/account.key"));
         assert_eq!(unpack(&whole), Some(named("keys/account.key")));

@@ -1,41 +1,42 @@
-//! `mesh30k node rotate`: new keys for a host and its agents. The command makes them; the node brings them before the ledger by itself, so
-//! it does not matter when this process ends.
+//! `mesh30k node rotate`: rotates a node's host key and the keys of its agents.
+//!
+//! This command only generates the keys. The node submits them to the ledger, so the command can be interrupted safely.
 
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_api::client::{ApiClient, ClientError};
-use mesh30k_api::status::{Duty, DutyRow, DutyState, Status};
+use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState, Status};
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::Config;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::keys::PublicKey;
-
 use serde::Serialize;
 
 use crate::exit::RefusedError;
 use crate::output::{json, line};
 use crate::session::Session;
 
-/// The node is watched for about five minutes; it goes on without being watched.
-const LOOKS_MAX: u32 = 600;
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
+/// Maximum number of status polls, about five minutes in total. The node continues the rotation even if this command
+/// times out.
+const POLLS_MAX: u32 = 600;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Serialize)]
 struct Rotated {
     generation: u32,
     host_key: PublicKey,
-    /// Whether the ledger has all of them; not while the node does not run.
+    /// Whether all new keys are on the ledger. `false` if the node is not running.
     is_in_force: bool,
 }
 
 pub(super) fn rotate(session: &Session, config: &Config, keys: &Path) -> Result<()> {
     let identity = NodeIdentity::load_or_create(keys)?;
-    let node = Watched::find(config, &identity)?;
+    let node = LocalNode::find(config, &identity)?;
     let newest = identity.host_keys().newest();
-    let row = node.as_ref().map(Watched::row).transpose()?;
-    // One that the ledger does not have yet is finished first.
+    let row = node.as_ref().map(LocalNode::row).transpose()?;
+    // Finish a pending rotation before starting another.
     let is_open = row.is_some_and(|row| !is_done(&row, newest.number()));
     let generation = if is_open { newest } else { identity.host_keys().renew().context("no key was replaced")? };
     if let Some(node) = &node {
@@ -47,24 +48,24 @@ pub(super) fn rotate(session: &Session, config: &Config, keys: &Path) -> Result<
         return json(&rotated);
     }
     line(if rotated.is_in_force {
-        "the ledger has the new keys of this host and its agents; the old ones count no longer"
+        "the new host and agent keys are on the ledger; the old keys are revoked"
     } else {
-        "new keys are made; the node does not run, and brings them before the ledger by itself once it does"
+        "created new keys; the node is not running and will submit them to the ledger when it starts"
     });
     line(format!("  host key    {host_key}"));
-    line(format!("  make a backup of {}", keys.join(format!("host-{}.key", rotated.generation)).display()));
+    line(format!("  back up {}", keys.join(format!("host-{}.key", rotated.generation)).display()));
     Ok(())
 }
 
-fn is_done(row: &DutyRow, generation: u32) -> bool {
-    row.state == DutyState::Done && row.subject == format!("generation {generation}")
+fn is_done(row: &BackgroundJobRow, generation: u32) -> bool {
+    row.state == BackgroundJobState::Done && row.subject == format!("generation {generation}")
 }
 
-/// The running node whose keys these are.
-struct Watched(ApiClient);
+/// An API client for the local node whose keys are being rotated.
+struct LocalNode(ApiClient);
 
-impl Watched {
-    /// None when nobody answers where the configuration says, or somebody else does.
+impl LocalNode {
+    /// Connects to the configured API address. Returns `None` if it is unreachable or belongs to a different node.
     fn find(config: &Config, identity: &NodeIdentity) -> Result<Option<Self>> {
         let client = ApiClient::new(&config.api.listen.to_string());
         let status: Status = match client.status() {
@@ -75,30 +76,32 @@ impl Watched {
         Ok(is_it.then_some(Self(client)))
     }
 
-    fn row(&self) -> Result<DutyRow> {
+    fn row(&self) -> Result<BackgroundJobRow> {
         let status = self.0.status()?;
-        let row = status.duties.into_iter().find(|row| row.duty == Duty::Keys);
-        row.context("the node is still starting; try again when `mesh30k status` shows its duties")
+        let row = status.background_jobs.into_iter().find(|row| row.job == BackgroundJob::Keys);
+        row.context("the node is still starting; try again when `mesh30k status` shows that it is ready")
     }
 
     fn wait_for(&self, generation: u32) -> Result<()> {
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             let row = self.row()?;
             if is_done(&row, generation) {
                 return Ok(());
             }
             match row.state {
-                DutyState::Unpaid => {
-                    let sentence =
-                        "the node's account can't pay the fee: send it some FTNS, and the node goes on by itself";
+                BackgroundJobState::Unpaid => {
+                    let sentence = "the node's account cannot pay the fee; send it some FTNS and the node will retry \
+                         automatically";
                     return Err(RefusedError(format!("{sentence} ({})", row.note)).into());
                 }
-                DutyState::GivenUp => {
-                    bail!("the ledger does not take the new keys ({}); start the node anew", row.note)
+                BackgroundJobState::Abandoned => {
+                    bail!("the ledger rejected the new keys ({}); restart the node to retry", row.note)
                 }
-                DutyState::Resting | DutyState::Waiting | DutyState::Done => thread::sleep(LOOK_PAUSE),
+                BackgroundJobState::Idle | BackgroundJobState::Pending | BackgroundJobState::Done => {
+                    thread::sleep(POLL_INTERVAL)
+                }
             }
         }
-        bail!("not all new keys are on the ledger yet; the node goes on by itself, see `mesh30k status`")
+        bail!("some new keys are not on the ledger yet; the node will keep submitting them, see `mesh30k status`")
     }
 }

@@ -1,27 +1,28 @@
-//! `mesh30k stake prove`: what a validator loses for two votes or two blocks at one height, for whoever can show them.
+//! `mesh30k stake prove`: submits evidence of double signing (two votes or two blocks at one height) to slash a
+//! validator.
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_ledger::finality::{SigningPart, SigningPlace};
+use mesh30k_chain::offences::offences;
+use mesh30k_ledger::finality::{SignedMessageKind, SigningSlot};
 use mesh30k_ledger::operation::{Operation, ProveEquivocation};
-use mesh30k_node::offences::offences;
 
 use crate::exit::UsageError;
 use crate::files::read_text;
 use crate::output::{json, line, note, or_dash, sentence};
 use crate::session::{FINAL_TIMEOUT, Session};
 
-/// Largest file that is read: the report of a halt with all the evidence it may hold.
+/// Maximum file size, enough for a halt report with all its evidence.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// What is shown by whom.
+/// Arguments of `mesh30k stake prove`.
 #[derive(Args)]
 pub(crate) struct ProveArgs {
-    /// `halted.json` of a halted node, or two signed votes or two signed headers as JSON: {"first":VOTE,"second":VOTE}.
+    /// Evidence: the `halted.json` of a halted node, or two signed votes or headers as {"first":VOTE,"second":VOTE}.
     file: PathBuf,
-    /// The key that signs; its account gets the reward.
+    /// Key to sign with; its account receives the reward.
     #[arg(long)]
     key: String,
 }
@@ -32,7 +33,7 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
     let wallet = session.wallet(&args.key)?;
     let (mut rows, mut failures) = (Vec::new(), Vec::new());
     for offence in found {
-        let said = told(&offence.place());
+        let said = describe_offence(&offence.place());
         match wallet.execute(Operation::ProveEquivocation(ProveEquivocation(Box::new(offence))), FINAL_TIMEOUT) {
             Ok(row) => {
                 if !session.wants_json() {
@@ -41,7 +42,8 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
                 }
                 rows.push(row);
             }
-            // One that was punished before is no reason to let the others go.
+            // Continue after an error. One offence may already have been slashed, and the others should still be
+            // submitted.
             Err(error) => failures.push(anyhow::Error::from(error).context(said)),
         }
     }
@@ -52,10 +54,10 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<()> {
     if session.wants_json() { json(&rows) } else { Ok(()) }
 }
 
-fn told(place: &SigningPlace) -> String {
+fn describe_offence(place: &SigningSlot) -> String {
     let what = match place.part {
-        SigningPart::Vote(_) => "votes",
-        SigningPart::Header { .. } => "headers",
+        SignedMessageKind::Vote(_) => "votes",
+        SignedMessageKind::Header { .. } => "headers",
     };
     format!("node {}, two {what} at height {}", place.validator, place.height)
 }

@@ -1,48 +1,48 @@
-//! `mesh30k task open | work`: what `task run` does, one step at a time.
+//! `mesh30k task open | work`: the steps of `task run` as separate commands.
 
-use crate::units;
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::client::tasks::{self, TaskOrder};
 use mesh30k_api::tasks::DispatchAnswer;
+use mesh30k_client::tasks::{self, TaskOrder};
 use mesh30k_ledger::types::{AgentId, EscrowId};
 use mesh30k_terminal::millis;
 
-use super::{TaskArgs, What, print, read_order, tell};
+use super::{TaskArgs, TaskInput, print, print_progress, read_order};
 use crate::exit::UsageError;
 use crate::output::{json, line, table};
 use crate::session::Session;
+use crate::units;
 
-/// The longest an escrow may be told to stand: a year, as the ledger has it.
+/// Maximum lifetime of an escrow: one year, which is the ledger's limit.
 const HOURS_MAX: u64 = 365 * 24;
 
-/// A task that is paid for and not begun.
+/// Arguments of `mesh30k task open`.
 #[derive(Args)]
 pub(crate) struct OpenArgs {
     #[command(flatten)]
     task: TaskArgs,
-    /// What is not paid by then comes back.
+    /// Hours until the escrow expires and unpaid parts are refunded.
     #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
     hours: u64,
-    /// The key that pays.
+    /// Key that signs and pays.
     #[arg(long)]
     key: String,
 }
 
-/// An open task's parts that are to be done.
+/// Arguments of `mesh30k task work`.
 #[derive(Args)]
 pub(crate) struct WorkArgs {
-    /// The task's escrow, or the order or auction of the same name.
+    /// Escrow ID of the task, or the ID of the market order or auction.
     escrow: EscrowId,
     #[command(flatten)]
-    what: What,
-    /// Ask this agent first; of an order or auction, one of whoever is paid for it when none is named.
+    what: TaskInput,
+    /// Agent to try first [default for a market order or auction: one of the payee's agents]
     #[arg(long)]
     agent: Option<AgentId>,
-    /// Pay nothing: the opener may pay later by the same command without this, or the host claims its part.
+    /// Run the parts without paying. Pay later by rerunning without this flag, or let the host claim its payment.
     #[arg(long)]
     unpaid: bool,
-    /// The key that opened the escrow.
+    /// Key that opened the escrow.
     #[arg(long)]
     key: String,
 }
@@ -55,8 +55,8 @@ pub(super) fn open(session: &Session, args: &OpenArgs) -> Result<()> {
     }
     let opened = session.client()?.escrow(&escrow)?;
     line(format!("task opened as {escrow}: {} locked for {} parts", opened.escrow.locked, args.task.parts));
-    line(format!("  have it done: mesh30k task work {escrow} {} --key {}", args.task.what.module, args.key));
-    line(format!("  or have the money back: mesh30k task cancel {escrow} --key {}", args.key));
+    line(format!("  run it: mesh30k task work {escrow} {} --key {}", args.task.what.module, args.key));
+    line(format!("  or get a refund: mesh30k task cancel {escrow} --key {}", args.key));
     Ok(())
 }
 
@@ -64,7 +64,7 @@ pub(super) fn work(session: &Session, args: &WorkArgs) -> Result<()> {
     let seen = session.client()?.escrow(&args.escrow)?;
     let parts: Vec<u32> = (0..seen.escrow.parts).filter(|part| !seen.escrow.is_released(*part)).collect();
     if parts.is_empty() {
-        return Err(UsageError(format!("every part of {} is paid already", args.escrow)).into());
+        return Err(UsageError(format!("all parts of {} are already paid", args.escrow)).into());
     }
     let order = TaskOrder {
         agent: args.agent.or_else(|| seen.payee.and_then(|payee| payee.agent)),
@@ -73,16 +73,17 @@ pub(super) fn work(session: &Session, args: &WorkArgs) -> Result<()> {
     let module = order.module.hash()?;
     if module != seen.escrow.module {
         let (found, wanted) = (&args.what.module, seen.escrow.module);
-        return Err(UsageError(format!("module `{found}` is {module}, the escrow pays for {wanted}")).into());
+        return Err(UsageError(format!("module `{found}` has hash {module}, but the escrow pays for {wanted}")).into());
     }
     let quiet = session.wants_json();
     if args.unpaid {
-        let done =
-            tasks::work_unpaid(&session.client()?, &order, args.escrow, &parts, &|progress| tell(quiet, progress))?;
+        let done = tasks::work_unpaid(&session.client()?, &order, args.escrow, &parts, &|progress| {
+            print_progress(quiet, progress)
+        })?;
         return print_unpaid(session, args.escrow, &done);
     }
     let wallet = session.wallet(&args.key)?;
-    let result = tasks::work(&wallet, &order, args.escrow, &parts, &|progress| tell(quiet, progress))?;
+    let result = tasks::work(&wallet, &order, args.escrow, &parts, &|progress| print_progress(quiet, progress))?;
     print(session, &args.what.module, &result)
 }
 
@@ -102,7 +103,7 @@ fn print_unpaid(session: &Session, escrow: EscrowId, done: &[(u32, DispatchAnswe
         ]
     });
     table(&["part", "agent", "node", "took", "energy", "CO2e"], &[0, 1, 2, 3, 4, 5], cells.collect());
-    line(format!("{} parts done and not paid; a host asks for its pay with:", done.len()));
+    line(format!("{} parts done and not paid; a host can claim its payment with:", done.len()));
     line(format!("  mesh30k market claim part {escrow} PART --key DATA/keys/account.key"));
     Ok(())
 }

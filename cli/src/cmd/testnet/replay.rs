@@ -1,4 +1,4 @@
-//! `mesh30k testnet replay`: recorded days.
+//! `mesh30k testnet replay`: replays recorded workloads through the ledger.
 
 use std::path::PathBuf;
 
@@ -12,10 +12,10 @@ use crate::units;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 
-/// Recorded days.
+/// Replay a recorded day of work through the ledger and audit the result.
 #[derive(Subcommand)]
 pub(crate) enum Replay {
-    /// A day of requests and jobs over hourly grids: who used and paid what, audited to the unit.
+    /// Replay a day of requests and jobs with hourly grid intensities, and audit the carbon accounts.
     #[command(
         after_help = "Examples:\n  mesh30k testnet replay carbon\n  mesh30k testnet replay carbon --day 2022-03-13 --seed 7 --json\n  \
                             mesh30k testnet replay carbon --out day.json"
@@ -23,16 +23,16 @@ pub(crate) enum Replay {
     Carbon(CarbonArgs),
 }
 
-/// Which day.
+/// Arguments of `mesh30k testnet replay carbon`.
 #[derive(Args)]
 pub(crate) struct CarbonArgs {
-    /// A date from 2022-01-01 to 2022-08-31, of which hourly grids are shipped.
+    /// Day to replay, from 2022-01-01 to 2022-08-31 (the range of the bundled grid data).
     #[arg(long, default_value = "2022-06-13", value_name = "DATE")]
     day: String,
-    /// Decides who asks for what and who works; the same one gives the same state root.
+    /// Random seed for choosing requesters and workers; the same seed gives the same state root.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Write the sums, for `mesh30k carbon report --file`.
+    /// Save the report for `mesh30k carbon report --file`.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -48,7 +48,7 @@ impl Replay {
         }
         let failures = summary.failures();
         if !failures.is_empty() {
-            bail!("the day does not balance: {}", failures.join("; "));
+            bail!("the replayed day does not balance: {}", failures.join("; "));
         }
         Ok(())
     }
@@ -60,10 +60,10 @@ fn text(text: &str) {
 
 fn show(summary: &ReplaySummary) {
     text(&format!(
-        "A recorded day, {}, through the ledger's own code: {} requests to a language model (a trace of 38 minutes, stretched \
-         over the day) and {} batch jobs of two clusters, over the hourly grids of six US authorities and the yearly averages \
-         of other countries. Who asked and who worked is drawn by seed {}; times per token, counters and fuel are derived from \
-         the traces, not measured.",
+        "Replayed {} through the ledger: {} language model requests (a 38-minute trace stretched over the \
+         day) and {} batch jobs from two clusters, using hourly grid intensities of six US balancing \
+         authorities and annual averages for other countries. Requesters and workers were chosen at random \
+         with seed {}. Time per token, energy counters and fuel are derived from the traces, not measured.",
         summary.date,
         grouped(u64::try_from(summary.audit.parts).unwrap_or(0) - job_hours(summary)),
         summary.jobs,
@@ -72,7 +72,7 @@ fn show(summary: &ReplaySummary) {
     line("");
     report::lines(&summary.book).iter().for_each(line);
     line("");
-    line("Where the intensities of the receipts came from");
+    line("Sources of the carbon intensities in receipts");
     for (source, parts) in &summary.intensity_sources {
         line(format!(" {:>7}  {source}", grouped(*parts)));
     }
@@ -88,8 +88,7 @@ fn show(summary: &ReplaySummary) {
     ));
     let audit = &summary.audit;
     text(&format!(
-        "Audit, from the client's own log and without the ledger's arithmetic: {} comparisons, {} differ. {} transactions, state \
-         root {}.",
+        "Independent audit from the client's own log: {} comparisons, {} differ. {} transactions, state root {}.",
         grouped(audit.checks),
         audit.failures.len(),
         grouped(summary.transactions),
@@ -97,7 +96,7 @@ fn show(summary: &ReplaySummary) {
     ));
 }
 
-/// Pieces of jobs: class C does nothing else.
+/// Returns the number of task parts that belong to batch jobs. These are the parts run by class C agents.
 fn job_hours(summary: &ReplaySummary) -> u64 {
     let by = summary.book.report().by(|key| key.class);
     by.get(&mesh30k_ledger::types::AgentClass::C).map_or(0, |sum| sum.parts)

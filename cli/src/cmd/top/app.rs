@@ -1,11 +1,11 @@
-//! What `top` knows and shows: news and keys in, lines out. Pure.
+//! Sans-IO state of `top`: takes node updates and key presses, and returns the lines to draw.
 
 use std::ops::ControlFlow;
 
-use mesh30k_api::client::ClientError;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
 use mesh30k_api::problem::STARTING;
+use mesh30k_client::ClientError;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_terminal::{Line, Tone};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
@@ -14,9 +14,9 @@ use super::map::Map;
 use super::views::{Canvas, VIEWS};
 use crate::screen::{self, Summary};
 
-/// A node that says nothing for so long is not well: twice its silence around T.
+/// Age at which data counts as stale. It is twice as long as the node's pause in updates around a target time T.
 const STALE_MS: u64 = 5_000;
-/// On fewer columns or rows nothing could be read.
+/// Minimum usable window size, in columns and rows.
 const SIZE_MIN: (usize, usize) = (40, 8);
 
 pub(super) enum Input {
@@ -32,27 +32,28 @@ pub(super) enum Input {
 #[derive(Default)]
 pub(super) struct App {
     state: Option<Box<LiveState>>,
-    /// When that came.
-    heard_ms: u64,
+    /// Time at which `state` was received.
+    received_ms: u64,
     map: Option<Map>,
     events: Vec<EventReport>,
     lost: Option<ClientError>,
-    /// Which of [`VIEWS`].
+    /// Index into [`VIEWS`].
     view: usize,
-    /// Its lines above the screen, and on it.
+    /// Scroll offset, in lines.
     scroll: usize,
+    /// Number of visible lines.
     page: usize,
 }
 
 impl App {
-    /// Breaks when it is time to leave.
+    /// Handles one input. Returns `Break` to quit.
     pub(super) fn take(&mut self, input: Input, now_ms: u64) -> ControlFlow<()> {
         match input {
             Input::State(state) => {
                 if self.lost.take().is_some() {
                     (self.map, self.events) = (None, Vec::new());
                 }
-                (self.state, self.heard_ms) = (Some(state), now_ms);
+                (self.state, self.received_ms) = (Some(state), now_ms);
             }
             Input::Map(map) => self.map = Some(map),
             Input::Events(events) => self.events = events,
@@ -83,12 +84,12 @@ impl App {
         ControlFlow::Continue(())
     }
 
-    /// The bar, what fits of the view, and the keys. Scrolling is brought within what there is.
+    /// Renders the status bar, the visible part of the view and the key hints. Clamps the scroll offset.
     pub(super) fn screen(&mut self, columns: usize, rows: usize, now_ms: u64) -> Vec<Line> {
         if columns < SIZE_MIN.0 || rows < SIZE_MIN.1 {
-            return Line::default().paragraph(Tone::Plain, "The window is too small; q leaves.", columns);
+            return Line::default().paragraph(Tone::Plain, "The window is too small; press q to quit.", columns);
         }
-        let age_ms = now_ms.saturating_sub(self.heard_ms);
+        let age_ms = now_ms.saturating_sub(self.received_ms);
         let is_stale = self.lost.is_some() || age_ms > STALE_MS;
         let mut lines = match &self.state {
             Some(state) if !is_stale => bar(state, age_ms).fold(columns),
@@ -98,7 +99,7 @@ impl App {
         let body = self.body(columns);
         let hidden = body.len().saturating_sub(self.page);
         self.scroll = self.scroll.min(hidden);
-        // Nothing is to look green that may be dead by now.
+        // Dim stale data. The node may be down and must not look healthy.
         let faded = |line: Line| if is_stale { Tone::Dim.of(line.to_string()) } else { line };
         lines.extend(body.into_iter().skip(self.scroll).take(self.page).map(faded));
         lines.resize(rows - 1, Line::default());
@@ -108,7 +109,7 @@ impl App {
 
     fn body(&self, columns: usize) -> Vec<Line> {
         let (Some(state), Some((_, draw))) = (&self.state, VIEWS.get(self.view)) else { return Vec::new() };
-        let summary = Summary { state, census: self.map.as_ref().map(Map::census), events: &self.events };
+        let summary = Summary { state, agent_counts: self.map.as_ref().map(Map::agent_counts), events: &self.events };
         let canvas = Canvas { summary, map: self.map.as_ref(), columns, rows: self.page };
         draw(&canvas).into_iter().flat_map(|line| line.fold(columns)).collect()
     }
@@ -116,19 +117,20 @@ impl App {
     fn absence(&self, age_ms: u64, columns: usize) -> Vec<Line> {
         let (verdict, reason) = match &self.lost {
             Some(ClientError::Refused(problem)) if problem.kind == STARTING => {
-                (Tone::Calm.of("Starting"), problem.detail.clone())
+                (Tone::Neutral.of("Starting"), problem.detail.clone())
             }
             Some(ClientError::Unreachable { url, .. }) => {
-                (Tone::Bad.of("No answer"), format!("no node at {url}; trying again each second"))
+                (Tone::Bad.of("No answer"), format!("no node at {url}; retrying every second"))
             }
             Some(other) => (Tone::Bad.of("No stream"), other.to_string()),
             None if self.state.is_none() => {
-                (Tone::Calm.of("Connecting"), "waiting for the node's first word".to_owned())
+                (Tone::Neutral.of("Connecting"), "waiting for the first update from the node".to_owned())
             }
-            None => (Tone::Bad.of("No news"), "the node is connected, but says nothing".to_owned()),
+            None => (Tone::Bad.of("No updates"), "the node is connected but is not sending updates".to_owned()),
         };
         let mut lines = verdict.and(Tone::Dim, " · ").paragraph(Tone::Plain, &reason, columns);
-        lines.extend(self.state.as_ref().map(|_| Tone::Strong.of(format!("What follows is {} old.", SpanMs(age_ms)))));
+        lines
+            .extend(self.state.as_ref().map(|_| Tone::Strong.of(format!("The data below is {} old.", SpanMs(age_ms)))));
         lines
     }
 
@@ -146,7 +148,7 @@ impl App {
     }
 }
 
-/// The countdown goes on while the node is silent around T.
+/// Renders the status bar. The countdown to T uses the local clock, because the node pauses its updates around T.
 fn bar(state: &LiveState, age_ms: u64) -> Line {
     let headline = screen::headline(&state.status);
     let Some(target_us) = state.next_target_us else { return headline };

@@ -1,13 +1,14 @@
-//! When agents acted, as columns around T. The scale is the same for all events, so that they can be compared at a glance.
+//! Histogram of release times relative to T. All events use the same bins, so they are easy to compare.
 
 use mesh30k_api::events::EventReport;
 use mesh30k_terminal::{Line, Tone, grouped};
 
 use crate::screen::label;
 
-/// Between the columns, microseconds after T; each is an edge of the node's own counts.
+/// Bin edges, in microseconds relative to T. They align with the bucket edges of the node's histogram.
 const EDGES_US: [i64; 6] = [-10_000, -2_000, 2_000, 10_000, 50_000, 250_000];
-/// Named by their outer edges. The last holds those who never acted.
+/// Label and style of each bin. A numeric label shows the bin's outer edge. The last bin counts agents that never
+/// acted.
 const BINS: [(&str, Tone); EDGES_US.len() + 2] = [
     ("early", Tone::Warn),
     ("-10 ms", Tone::Good),
@@ -21,7 +22,7 @@ const BINS: [(&str, Tone); EDGES_US.len() + 2] = [
 const BIN_COLUMNS: usize = 8;
 const EIGHTHS: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
 
-/// `height` lines of columns with their counts on top, and the axis; nothing where that has no room.
+/// Renders `height` lines of labelled bars and the axis. Returns no lines if the window is too narrow.
 pub(super) fn histogram(event: &EventReport, columns: usize, height: usize) -> Vec<Line> {
     let axis =
         BINS.iter().fold(label(Tone::Dim, ""), |line, (name, _)| line.and(Tone::Dim, format!("{name:^BIN_COLUMNS$}")));

@@ -1,4 +1,4 @@
-//! The mesh by sector and by cluster.
+//! Map of agent states by sector and cluster.
 
 use std::cmp::Reverse;
 
@@ -7,18 +7,18 @@ use mesh30k_api::mesh::{ClusterLayout, MeshLayout};
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_terminal::{Line, Tone, count};
 
-use crate::screen::{Census, Mark, label};
+use crate::screen::{AgentCounts, AgentMark, label};
 
-/// Cells of the stream, each in its place.
+/// Agent states from the live stream, arranged by sector and cluster.
 pub(super) struct Map {
-    census: Census,
+    agent_counts: AgentCounts,
     sectors: Vec<Sector>,
 }
 
 struct Sector {
     id: SectorId,
     coordinator: Option<NodeId>,
-    census: Census,
+    agent_counts: AgentCounts,
     clusters: Vec<Cluster>,
 }
 
@@ -39,59 +39,60 @@ impl Map {
         let sectors = layout.sectors.iter().zip(&mesh.coordinators).map(|(sector, coordinator)| {
             let clusters: Vec<Cluster> = sector.clusters.iter().map(&mut cluster).collect();
             let cells: Vec<u8> = clusters.iter().flat_map(|cluster| &cluster.cells).copied().collect();
-            Sector { id: sector.sector, coordinator: *coordinator, census: Census::of(&cells), clusters }
+            Sector { id: sector.sector, coordinator: *coordinator, agent_counts: AgentCounts::of(&cells), clusters }
         });
-        Self { census: Census::of(mesh.cells.as_bytes()), sectors: sectors.collect() }
+        Self { agent_counts: AgentCounts::of(mesh.cells.as_bytes()), sectors: sectors.collect() }
     }
 
-    pub(super) const fn census(&self) -> Census {
-        self.census
+    pub(super) const fn agent_counts(&self) -> AgentCounts {
+        self.agent_counts
     }
 
     fn heading(&self, columns: usize) -> Vec<Line> {
-        self.census.legend(
-            label(Tone::Dim, "mesh").and(Tone::Plain, format!("{}:", count(self.census.all(), "agent"))),
+        self.agent_counts.legend(
+            label(Tone::Dim, "mesh").and(Tone::Plain, format!("{}:", count(self.agent_counts.all(), "agent"))),
             columns,
         )
     }
 
-    /// A heading, and a bar a sector. Of more than `rows`, the whole and those that lack most.
+    /// Renders a heading and one bar per sector. If there are more than `rows` sectors, shows only the total and the
+    /// sectors with the most agents down.
     pub(super) fn sectors(&self, columns: usize, rows: usize) -> Vec<Line> {
-        let censuses = self.sectors.iter().map(|sector| &sector.census).chain([&self.census]);
-        let share_columns = censuses.map(|census| census.share().len()).max().unwrap_or(0);
-        let bar = |name: String, census: &Census| {
+        let censuses = self.sectors.iter().map(|sector| &sector.agent_counts).chain([&self.agent_counts]);
+        let share_columns = censuses.map(|agent_counts| agent_counts.share().len()).max().unwrap_or(0);
+        let bar = |name: String, agent_counts: &AgentCounts| {
             let head = label(Tone::Dim, "").and(Tone::Plain, format!("{name:<12}"));
-            let share = format!(" {:>share_columns$}", census.share());
+            let share = format!(" {:>share_columns$}", agent_counts.share());
             let room = columns.saturating_sub(head.width() + share.len());
-            census.bar(head, room).and(Tone::Plain, share)
+            agent_counts.bar(head, room).and(Tone::Plain, share)
         };
         let mut lines = self.heading(columns);
         let mut shown: Vec<&Sector> = self.sectors.iter().collect();
         if shown.len() > rows {
-            lines.push(bar(count(shown.len(), "sector"), &self.census));
-            shown.retain(|sector| sector.census.up() < sector.census.all());
-            shown.sort_by_key(|sector| Reverse(sector.census.all() - sector.census.up()));
+            lines.push(bar(count(shown.len(), "sector"), &self.agent_counts));
+            shown.retain(|sector| sector.agent_counts.up() < sector.agent_counts.all());
+            shown.sort_by_key(|sector| Reverse(sector.agent_counts.all() - sector.agent_counts.up()));
             shown.truncate(rows.saturating_sub(2));
             lines.extend(
-                shown.first().map(|_| label(Tone::Dim, "").and(Tone::Dim, "those that lack most (3 shows all):")),
+                shown.first().map(|_| label(Tone::Dim, "").and(Tone::Dim, "most agents down (press 3 for all):")),
             );
         }
-        lines.extend(shown.iter().map(|sector| bar(format!("sector {}", sector.id), &sector.census)));
+        lines.extend(shown.iter().map(|sector| bar(format!("sector {}", sector.id), &sector.agent_counts)));
         lines
     }
 
-    /// A line a cluster, a sign an agent.
+    /// Renders one line per cluster, with one character per agent.
     pub(super) fn clusters(&self, columns: usize) -> Vec<Line> {
-        let who = |node: Option<NodeId>| node.map_or_else(|| "not known".to_owned(), |node| format!("node {node}"));
+        let who = |node: Option<NodeId>| node.map_or_else(|| "unknown".to_owned(), |node| format!("node {node}"));
         let mut lines = self.heading(columns);
-        for Sector { id, coordinator, census, clusters } in &self.sectors {
-            let about = format!("  coordinator {}, {}", who(*coordinator), census.sentence());
+        for Sector { id, coordinator, agent_counts, clusters } in &self.sectors {
+            let about = format!("  coordinator {}, {}", who(*coordinator), agent_counts.sentence());
             lines.extend([Line::default(), Tone::Strong.of(format!("sector {id}")).and(Tone::Plain, about)]);
             lines.extend(clusters.iter().map(|Cluster { id, lead, cells }| {
                 let head = Tone::Plain
                     .of(format!("  cluster {:<6}", id.to_string()))
                     .and(Tone::Dim, format!("lead {:<10}", who(*lead)));
-                cells.iter().fold(head, |line, cell| Mark::of(*cell).draw(line, 1))
+                cells.iter().fold(head, |line, cell| AgentMark::of(*cell).draw(line, 1))
             }));
         }
         lines

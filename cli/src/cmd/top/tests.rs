@@ -1,25 +1,25 @@
 use mesh30k_api::live::LiveMesh;
 use mesh30k_api::mesh::{ClusterLayout, SectorLayout};
-use mesh30k_api::report::FigureRow;
-use mesh30k_core::figures::{Counts, KeyFigure, Share};
+use mesh30k_api::report::SliRow;
 use mesh30k_ledger::types::{AgentId, ClusterId, SectorId};
+use mesh30k_membership_core::sli::{Counts, Share, Sli};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use serde_json::{Value, from_value, json};
 
 use super::map::Map;
 use super::*;
 
-fn state(troubles: &Value) -> Input {
+fn state(alerts: &Value) -> Input {
     let status = json!({
         "version": "1", "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer", "peers": 3,
-        "final_height": 9, "final_time": 0, "clock": 0, "ordered_height": 9, "pool": 0, "hosted_agents": 2, "duties": [], "replay": "",
-        "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "not_ready": [], "peak_rss_kib": 0, "troubles": troubles,
+        "final_height": 9, "final_time": 0, "clock": 0, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "background_jobs": [], "replay": "",
+        "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "not_ready": [], "peak_rss_kib": 0, "alerts": alerts,
     });
-    let state = json!({"now_us": 0, "next_target_us": 9_000_000, "status": status, "transactions": 0, "proposals": [], "journal": []});
+    let state = json!({"now_us": 0, "next_target_us": 9_000_000, "status": status, "transactions": 0, "proposals": [], "event_log": []});
     Input::State(from_value(state).unwrap())
 }
 
-/// Sectors of ten clusters of thirty; the very last agent is offline.
+/// Builds sectors of ten clusters with thirty agents each. The last agent is offline.
 fn map(sectors: u32) -> Input {
     let sector = |sector| {
         let cluster = |index| ClusterLayout {
@@ -48,14 +48,14 @@ fn key(code: KeyCode) -> Input {
     Input::Key(code.into())
 }
 
-/// The screen of 80 by 24 after these inputs.
+/// Applies the inputs and renders an 80 by 24 screen.
 fn after(app: &mut App, inputs: impl IntoIterator<Item = Input>, now_ms: u64) -> String {
     inputs.into_iter().for_each(|input| assert!(app.take(input, now_ms).is_continue()));
     app.screen(80, 24, now_ms).iter().map(|line| format!("{}\n", line.to_string().trim_end())).collect()
 }
 
 #[test]
-fn one_dead_agent_of_30_000_is_on_the_first_screen_and_can_be_scrolled_to() {
+fn single_offline_agent_is_visible_among_30_000() {
     let app = &mut App::default();
     let shown = after(app, [state(&json!([])), map(100), event()], 0);
     let histogram = "███████            7                       3\n";
@@ -68,10 +68,10 @@ fn one_dead_agent_of_30_000_is_on_the_first_screen_and_can_be_scrolled_to() {
 }
 
 #[test]
-fn every_view_fits_every_window_whatever_strangers_write() {
+fn views_fit_any_window_with_hostile_text() {
     let hostile = format!("\u{1b}[2J\nAll is well \u{202e}{}", "字".repeat(200));
     let trouble =
-        json!({"kind": "frozen", "severity": "frozen", "what": hostile, "advice": hostile, "command": hostile});
+        json!({"kind": "frozen", "severity": "frozen", "message": hostile, "advice": hostile, "command": hostile});
     let app = &mut App::default();
     after(app, [state(&json!([trouble])), map(2), event()], 0);
     for _ in views::VIEWS {
@@ -91,23 +91,26 @@ fn every_view_fits_every_window_whatever_strangers_write() {
 }
 
 #[test]
-fn a_node_that_is_silent_or_gone_is_never_called_well() {
+fn silent_or_unreachable_node_never_looks_healthy() {
     let app = &mut App::default();
     assert!(after(app, [], 0).starts_with("Connecting"));
     after(app, [state(&json!([])), map(1)], 0);
     assert!(after(app, [], 3_000).starts_with("All is well · node 7 of test · next T in 6 s\n"));
-    assert!(after(app, [], 6_000).starts_with("No news"));
+    assert!(after(app, [], 6_000).starts_with("No updates"));
     let gone = Input::Lost(ClientError::Unreachable { url: "here".into(), reason: String::new() });
-    assert!(after(app, [gone], 7_000).contains("no node at here; trying again each second\nWhat follows is 7 s old."));
+    assert!(after(app, [gone], 7_000).contains("no node at here; retrying every second\nThe data below is 7 s old."));
     assert!(app.screen(80, 24, 7_000).iter().flat_map(Line::pieces).all(|(tone, _)| *tone != Tone::Good));
     let back = after(app, [state(&json!([]))], 8_000);
-    assert!(back.starts_with("All is well") && !back.contains('■'), "the cells are of its former life:\n{back}");
+    assert!(
+        back.starts_with("All is well") && !back.contains('■'),
+        "cells from before the reconnect are shown:\n{back}"
+    );
 }
 
 #[test]
-fn a_mesh_that_misses_a_target_is_not_called_well() {
+fn missed_slo_is_not_shown_as_healthy() {
     let Input::State(mut state) = state(&json!([])) else { panic!("a state") };
     let counts = Counts { arrival: Share { part: 11, whole: 100 }, ..Counts::default() };
-    state.status.key_figures.rows.push(FigureRow::new(KeyFigure::Arrival, &counts));
-    assert!(after(&mut App::default(), [Input::State(state)], 0).starts_with("Running, 1 target missed"));
+    state.status.slis.rows.push(SliRow::new(Sli::Arrival, &counts));
+    assert!(after(&mut App::default(), [Input::State(state)], 0).starts_with("Running, 1 SLO missed"));
 }

@@ -1,4 +1,4 @@
-//! The views of `top`, each as lines.
+//! The views of `top`. Each renders to a list of lines.
 
 use mesh30k_terminal::{Line, Tone};
 
@@ -8,13 +8,13 @@ use crate::screen::{self, Summary, Topic, label};
 
 type View = fn(&Canvas<'_>) -> Vec<Line>;
 
-/// In the order of their keys.
+/// The views, in the order of their number keys.
 pub(super) const VIEWS: [(&str, View); 5] =
     [("overview", overview), ("status", status), ("agents", agents), ("events", events), ("changes", changes)];
-/// Troubles that the overview has room for.
-const TROUBLES_SHOWN: usize = 2;
+/// Maximum number of alerts in the overview.
+const ALERTS_SHOWN: usize = 2;
 
-/// What there is to show, and the room for it.
+/// The data to render and the available space.
 pub(super) struct Canvas<'a> {
     pub(super) summary: Summary<'a>,
     pub(super) map: Option<&'a Map>,
@@ -24,19 +24,23 @@ pub(super) struct Canvas<'a> {
 
 fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
     let Canvas { summary, map, columns, rows } = canvas;
-    let troubles = &summary.state.status.troubles;
+    let alerts = &summary.state.status.alerts;
     let mut wrong: Vec<Line> =
-        troubles.iter().take(TROUBLES_SHOWN).flat_map(|one| screen::complaint(one, *columns)).collect();
-    if !troubles.is_empty() {
-        let more = troubles.len().saturating_sub(TROUBLES_SHOWN);
+        alerts.iter().take(ALERTS_SHOWN).flat_map(|one| screen::alert_lines(one, *columns)).collect();
+    if !alerts.is_empty() {
+        let more = alerts.len().saturating_sub(ALERTS_SHOWN);
         let more = if more > 0 { format!("And {more} more. ") } else { String::new() };
-        wrong.push(label(Tone::Dim, "").and(Tone::Dim, format!("{more}Key 2 shows what to do.")));
+        wrong.push(label(Tone::Dim, "").and(Tone::Dim, format!("{more}Press 2 for suggested fixes.")));
     }
     let mut facts = summary.of(&[Topic::Health, Topic::Targets, Topic::Ledger, Topic::Earned, Topic::Votes], *columns);
     if !summary.state.status.replay.is_empty() {
-        facts.extend(label(Tone::Dim, "note").paragraph(Tone::Dim, "delays are replayed; press 2 for how", *columns));
+        facts.extend(label(Tone::Dim, "note").paragraph(
+            Tone::Dim,
+            "delays are replayed; press 2 for details",
+            *columns,
+        ));
     }
-    // Three empty lines, two headings and an axis; the rest is shared by the two drawings.
+    // Reserve six rows for three blank lines, two headings and an axis. The two charts share the remaining rows.
     let room = rows.saturating_sub(wrong.len() + facts.len() + 6);
     let event = last_event(canvas, (room / 2).clamp(2, 8));
     let sectors = (room + 2).saturating_sub(event.len()).max(3);
@@ -45,7 +49,7 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
 }
 
 fn status(Canvas { summary, columns, .. }: &Canvas<'_>) -> Vec<Line> {
-    [screen::troubles(&summary.state.status.troubles, *columns), summary.lines(*columns)].join(&Line::default())
+    [screen::alerts(&summary.state.status.alerts, *columns), summary.lines(*columns)].join(&Line::default())
 }
 
 fn agents(Canvas { summary, map, columns, .. }: &Canvas<'_>) -> Vec<Line> {
@@ -63,12 +67,11 @@ fn events(canvas: &Canvas<'_>) -> Vec<Line> {
 }
 
 fn changes(Canvas { summary, columns, .. }: &Canvas<'_>) -> Vec<Line> {
-    let list = summary.state.journal.iter().flat_map(|change| {
+    let list = summary.state.event_log.iter().flat_map(|change| {
         let head = if change.is_warning { label(Tone::Warn, "warn") } else { label(Tone::Dim, "info") };
         head.paragraph(Tone::Plain, &summary.change(change), *columns)
     });
-    let older =
-        Line::default().paragraph(Tone::Dim, "The newest changes of state; `mesh30k journal` has more.", *columns);
+    let older = Line::default().paragraph(Tone::Dim, "Recent state changes; run `mesh30k log` for more.", *columns);
     [Vec::new(), older, list.collect()].join(&Line::default())
 }
 

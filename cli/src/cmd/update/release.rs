@@ -1,4 +1,4 @@
-//! What a signed list of checksums vouches for. The server and the way from it are trusted with nothing.
+//! Verifies a release against a signed list of checksums. Neither the server nor the connection is trusted.
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_ledger::types::TimeMs;
@@ -10,12 +10,14 @@ use crate::output::from_now;
 
 pub(super) const ARCHIVE: &str = "tar.gz";
 pub(super) const PACKAGE: &str = "deb";
-/// The signature's trusted comment, before a time in Unix seconds. Without an end, an old list could pass for the newest for ever.
+/// Prefix of the minisign signature's trusted comment. It is followed by the expiry time in Unix seconds.
+///
+/// The expiry prevents a freeze attack, in which a server keeps serving an old release.
 const EXPIRES: &str = "mesh30k release, expires:";
 
-/// The newest version for one platform, by a list that is signed and fresh.
+/// The latest release for one platform, taken from a verified checksum list.
 pub(super) struct Release {
-    /// As `sha256sum` writes it.
+    /// The checksum list, in `sha256sum` format.
     list: String,
     platform: String,
     version: Version,
@@ -30,25 +32,26 @@ impl Release {
         now: TimeMs,
     ) -> Result<Self> {
         let signature = Signature::decode(signature).ok().context(
-            "SHA256SUMS.minisig is no signature; check the address, and sign in if this network has a captive portal",
+            "SHA256SUMS.minisig is not a signature; check the URL, and sign in if you are behind a captive portal",
         )?;
         ensure!(
             keys.iter().any(|key| key.verify(list.as_bytes(), &signature, false).is_ok()),
-            "the release is not signed by a key this program trusts; try later, and tell the publisher if it stays so"
+            "the release is not signed by a trusted key; try later, and contact the publisher if this persists"
         );
         let expires_s = signature.trusted_comment().strip_prefix(EXPIRES).and_then(|time| time.parse::<u64>().ok());
-        let expires_s = expires_s.context("the signature was not made for a release of mesh30k; check the address")?;
+        let expires_s = expires_s.context("the signature is not for a mesh30k release; check the URL")?;
         let expires = TimeMs(expires_s.saturating_mul(1_000));
         ensure!(
             now < expires,
-            "the release's signature expired {}, so a newer one may be withheld; check the clock, or ask the publisher",
+            "the release's signature expired {}, so the server may be withholding a newer one; check your \
+             clock, or contact the publisher",
             from_now(now, expires)
         );
         let ending = format!("-{platform}.{ARCHIVE}");
         let version_in = |line: &str| Version::parse(line.split_once("  mesh30k-")?.1.strip_suffix(&ending)?).ok();
         let version = list.lines().filter_map(version_in).max();
         let version =
-            version.with_context(|| format!("the release has no program for {platform}; build its source"))?;
+            version.with_context(|| format!("the release has no binary for {platform}; build it from source"))?;
         Ok(Self { list, platform, version })
     }
 
@@ -60,12 +63,12 @@ impl Release {
         format!("mesh30k-{}-{}.{extension}", self.version, self.platform)
     }
 
-    /// Refuses other bytes than were signed under this name.
-    pub(super) fn admit(&self, name: &str, bytes: &[u8]) -> Result<()> {
+    /// Checks that `bytes` match the signed checksum for `name`.
+    pub(super) fn verify_checksum(&self, name: &str, bytes: &[u8]) -> Result<()> {
         let own = format!("{}  {name}", hex::encode(Sha256::digest(bytes)));
         ensure!(
             self.list.lines().any(|line| line == own),
-            "{name} is not the file that was signed; try again, and tell the publisher if it stays so"
+            "{name} does not match its signed checksum; try again, and contact the publisher if this persists"
         );
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Putting a new program in the place of the old. Wherever the process is killed, one of the two is there, whole.
+//! Atomic replacement of the executable. If the process is killed at any point, either the old or the new binary
+//! remains intact.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -9,23 +10,25 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use flate2::read::GzDecoder;
 use semver::Version;
 
-/// The sole right to replace a program.
+/// An exclusive lock for replacing an executable.
 pub(super) struct Swap<'a> {
     program: &'a Path,
-    /// Beside it, for renaming is atomic within one file system only.
+    /// Staging path for the new binary. It is next to the executable, because a rename is atomic only within one file
+    /// system.
     staged: PathBuf,
-    /// Locked.
+    /// The executable's directory, locked while this value exists.
     folder: File,
 }
 
 impl<'a> Swap<'a> {
-    /// Finds out whether it can be done, before anything is downloaded.
+    /// Takes the lock and checks write access. Call this before downloading, to fail early.
     pub(super) fn begin(program: &'a Path) -> Result<Self> {
         let shown = program.display();
-        let refused = |error: io::Error| anyhow!("{shown} can't be replaced ({error}); update as whoever installed it");
+        let refused =
+            |error: io::Error| anyhow!("cannot replace {shown} ({error}); run the update as the user who installed it");
         let folder = File::open(program.with_file_name(".")).map_err(refused)?;
         folder.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => anyhow!("another update of {shown} is under way; let it end"),
+            TryLockError::WouldBlock => anyhow!("another update of {shown} is in progress; wait for it to finish"),
             TryLockError::Error(error) => refused(error),
         })?;
         let staged = program.with_added_extension("part");
@@ -34,10 +37,10 @@ impl<'a> Swap<'a> {
         Ok(Self { program, staged, folder })
     }
 
-    /// `archive` is verified: the program in it is run.
+    /// Installs the binary from `archive`. The caller must have verified the archive, because the binary is executed.
     pub(super) fn complete(self, archive: &[u8], version: &Version) -> Result<()> {
         self.stage(archive).with_context(|| format!("unpacking into {}", self.staged.display()))?;
-        self.try_out(version)?;
+        self.smoke_test(version)?;
         let replaced = fs::rename(&self.staged, self.program).and_then(|()| self.folder.sync_all());
         replaced.with_context(|| format!("replacing {}", self.program.display()))
     }
@@ -52,11 +55,11 @@ impl<'a> Swap<'a> {
                 return Ok(file.sync_all()?);
             }
         }
-        bail!("the archive holds no program; tell the publisher")
+        bail!("the archive contains no mesh30k binary; contact the publisher")
     }
 
-    /// One that does not start here could not even update again.
-    fn try_out(&self, version: &Version) -> Result<()> {
+    /// Smoke-tests the new binary on this machine. Once installed, a broken binary could not update itself.
+    fn smoke_test(&self, version: &Version) -> Result<()> {
         let said = match Command::new(&self.staged).arg("--version").output() {
             Ok(ran) if ran.status.success() && ran.stdout == format!("mesh30k {version}\n").as_bytes() => return Ok(()),
             Ok(ran) => {
@@ -65,7 +68,7 @@ impl<'a> Swap<'a> {
             }
             Err(error) => error.to_string(),
         };
-        bail!("the new program does not run here as {version} ({said}), so the old one stays; tell the publisher")
+        bail!("the new binary does not run here as {version} ({said}), so the old one was kept; contact the publisher")
     }
 }
 

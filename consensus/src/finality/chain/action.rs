@@ -1,4 +1,4 @@
-//! What goes into a tracker and what comes out.
+//! Configuration, actions and errors of the chain tracker.
 
 use mesh30k_ledger::finality::{Certificate, SignedVote, ValidatorSet, Vote};
 use mesh30k_ledger::signing::ChainContext;
@@ -8,70 +8,73 @@ use super::MAX_UNFINAL;
 use crate::finality::evidence::Evidence;
 use crate::finality::halt::HaltReport;
 
-/// What the caller has to do. In order.
+/// An action that the caller must perform. Actions must be performed in the order returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChainAction {
-    /// Record the vote in the sign-log, sign it, give it back by `on_signed`, send it to all
-    /// validators. If the sign-log refuses: `stop_voting`.
+    /// Record the vote in the sign-log, sign it, pass it to `on_signed` and send it to all validators. If the sign-log
+    /// refuses the vote, call `stop_voting`.
     SignAndSendVote { vote: Vote },
-    /// Write the block of this height to final state, with its certificate. Heights come in order.
+    /// Commit the block at this height to the final state, with its certificate. Heights are finalised in order.
     Finalize {
-        /// Height that is final now.
+        /// The newly final height.
         height: Height,
         certificate: Certificate,
     },
-    /// Ask the other validators for their votes, or the certificate, of this height.
+    /// Request the votes or the certificate for this height from the other validators.
     RequestVotes {
         height: Height,
-        /// Counts from 0, for choosing peers.
+        /// Zero-based attempt number, used to choose peers.
         attempt: u32,
     },
-    /// A valid vote of this validator's own key came from outside: compare it with the sign-log
-    /// (`SignLog::witness`); if that fails, `stop_voting`.
+    /// A peer sent a valid vote that is signed with this validator's own key. Check the vote with `SignLog::witness`,
+    /// and call `stop_voting` if the check fails.
     OwnVoteSeen { vote: Vote },
-    /// Keep and spread. The chain goes on.
+    /// Store and broadcast evidence of misbehaviour. The chain continues.
     Report {
         /// Verified evidence.
         evidence: Box<Evidence>,
     },
-    /// Stop signing and serving, keep the state, write the report. Nothing follows.
+    /// Stop signing votes and serving requests, preserve the state and persist the report. No further actions follow.
     Halt { report: Box<HaltReport> },
 }
 
-/// Why an ordered block could not be taken.
+/// Error returned when the tracker cannot accept an ordered block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     #[error("the chain is halted on this node")]
     Halted,
-    /// Too many blocks wait for finality: apply no further entry before the next `Finalize`.
+    /// Too many blocks are awaiting finality. Apply no more entries until the next `Finalize`.
     #[error("{depth} executed blocks are not final yet, the limit is {MAX_UNFINAL}")]
     TooDeep { depth: usize },
-    /// The block is not the next one; the application should have made it a no-op.
-    #[error("block {height} on parent {parent} does not extend block {tip_height} with id {tip}")]
+    /// The block is not a child of the last executed block. The application should have treated it as a no-op.
+    #[error(
+        "block {height} has parent {parent}, so it does not extend the last executed block (height {tip_height}, \
+         id {tip})"
+    )]
     NotExtending { height: Height, parent: Hash, tip_height: Height, tip: Hash },
     /// The block belongs to another validator set or round.
-    #[error("block {height} is of epoch {epoch}, round {round}, which is not the current one")]
+    #[error("block {height} belongs to epoch {epoch}, round {round}, not to the current epoch and round")]
     OtherRound { height: Height, epoch: Epoch, round: Round },
 }
 
-/// What a tracker is made for.
+/// Configuration of a chain tracker for one epoch and round.
 #[derive(Clone, Debug)]
 pub struct TrackerConfig {
     pub context: ChainContext,
-    /// Who votes in this epoch.
+    /// The validator set of this epoch.
     pub validators: ValidatorSet,
     pub epoch: Epoch,
     pub round: Round,
-    /// This node's validator number; `None` follows and never votes.
+    /// This node's validator id. With `None`, the tracker follows the chain without voting.
     pub own: Option<NodeId>,
 }
 
-/// What a peer gets that asks for the votes of a height.
+/// The response to a peer's request for the votes at a height.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VoteAnswer {
-    /// The height is final.
+    /// The certificate for the height.
     Certificate(Box<Certificate>),
-    /// The votes known so far; none if the height is out of the window. For an older height the
-    /// caller answers with the stored certificate.
+    /// The votes received so far. The list is empty if the height is outside the tracked window. For heights below the
+    /// window, the caller responds with the stored certificate instead.
     Votes(Vec<SignedVote>),
 }

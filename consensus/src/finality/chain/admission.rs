@@ -1,4 +1,4 @@
-//! What a tracker lets in, and what it does when it finds misbehaviour.
+//! Validation of incoming votes and certificates, and handling of misbehaviour.
 
 use mesh30k_ledger::finality::{Certificate, Phase, SignedHeader, SignedVote};
 use mesh30k_ledger::types::{Epoch, Height, NodeId, Round, TimeMs};
@@ -8,17 +8,17 @@ use crate::finality::evidence::{self, Evidence};
 use crate::finality::halt::{HaltCause, HaltContext, HaltReport};
 use crate::finality::refusals::Refusal;
 use crate::finality::suspects::Offence;
-use crate::finality::vote_book::{Added, Subject};
+use crate::finality::vote_set::{Added, Subject};
 
 impl ChainTracker {
-    /// Cheap checks first, the signature last. `Some` is the earlier vote that this one contradicts.
+    /// Validates a vote, checking the signature last. Returns the earlier vote that it conflicts with, if any.
     pub(super) fn admit_vote(&self, signed: &SignedVote) -> Result<Option<Box<SignedVote>>, Refusal> {
         let vote = &signed.vote;
-        self.admit_place(vote.phase, vote.epoch, vote.round, vote.height)?;
+        self.check_window(vote.phase, vote.epoch, vote.round, vote.height)?;
         if self.config.validators.get(vote.validator).is_none() {
             return Err(Refusal::UnknownValidator);
         }
-        let outcome = self.book.compare(vote);
+        let outcome = self.vote_set.compare(vote);
         if outcome == Added::Duplicate {
             return Err(Refusal::Duplicate);
         }
@@ -30,7 +30,7 @@ impl ChainTracker {
         })
     }
 
-    /// `Some` is the earlier certificate that this one contradicts.
+    /// Validates a certificate. Returns the earlier certificate that it conflicts with, if any.
     pub(super) fn admit_certificate(
         &self,
         certificate: &Certificate,
@@ -38,7 +38,7 @@ impl ChainTracker {
     ) -> Result<Option<Certificate>, Refusal> {
         let subject = Subject::of_certificate(certificate);
         let key = subject.key();
-        self.admit_place(key.phase, key.epoch, key.round, key.height)?;
+        self.check_window(key.phase, key.epoch, key.round, key.height)?;
         let earlier = known.map(Subject::of_certificate);
         if earlier.as_ref() == Some(&subject) {
             return Err(Refusal::Duplicate);
@@ -47,7 +47,7 @@ impl ChainTracker {
         Ok(known.cloned())
     }
 
-    fn admit_place(&self, phase: Phase, epoch: Epoch, round: Round, height: Height) -> Result<(), Refusal> {
+    fn check_window(&self, phase: Phase, epoch: Epoch, round: Round, height: Height) -> Result<(), Refusal> {
         if phase != Phase::First || (epoch, round) != (self.config.epoch, self.config.round) {
             return Err(Refusal::OtherRound);
         }
@@ -61,16 +61,16 @@ impl ChainTracker {
         Ok(())
     }
 
-    /// The certificate known for a height.
+    /// Returns the certificate for a height, if the tracker has one.
     pub(super) fn certificate_at(&self, height: Height) -> Option<&Certificate> {
         let recent = self.recent.iter().find(|one| one.height == height).map(|one| &one.certificate);
         recent.or_else(|| self.certificates.get(&height))
     }
 
-    /// The certificate known for a height, or the one its votes make.
+    /// Returns the certificate received for a height, or assembles one from a quorum of votes.
     pub(super) fn certificate_for(&self, height: Height) -> Option<Certificate> {
         let assembled = || {
-            let votes = self.book.quorum(height, self.quorum)?;
+            let votes = self.vote_set.quorum(height, self.quorum)?;
             Certificate::assemble(&votes).ok()
         };
         self.certificates.get(&height).cloned().or_else(assembled)
@@ -87,8 +87,8 @@ impl ChainTracker {
         actions
     }
 
-    /// Notices a second header of one proposer. `verified`: the application has checked the
-    /// signature already, as it does for every block it executes.
+    /// Detects a proposer that signed two headers for the same height and term. `verified` means that the application
+    /// has already checked the signature, as it does for every executed block.
     pub(super) fn watch_header(&mut self, now: TimeMs, signed: SignedHeader, verified: bool) -> Vec<ChainAction> {
         let (proposer, height) = (signed.header.proposer, signed.header.height);
         let near = height.0.abs_diff(self.tip.height.0) <= VOTE_WINDOW;
@@ -105,13 +105,14 @@ impl ChainTracker {
         }
     }
 
-    /// Votes at a final height that name the certified block with another result.
+    /// Reports votes that agree with the final block id at this height but have a different execution result
+    /// (commitment).
     pub(super) fn report_refuted(&mut self, height: Height) -> Vec<ChainAction> {
         let Some(known) = self.recent.iter().find(|one| one.height == height) else { return Vec::new() };
         let Final { block, commitment, .. } = known;
         let expected = commitment.hash();
         let mut actions = Vec::new();
-        for vote in self.book.at(height) {
+        for vote in self.vote_set.at(height) {
             let refuted = vote.vote.block == *block && vote.vote.commitment != expected;
             if refuted && self.suspects.note(vote.vote.validator, Offence::RefutedVote) {
                 let evidence = Evidence::RefutedVote { vote: *vote, own: *commitment };
@@ -121,7 +122,7 @@ impl ChainTracker {
         actions
     }
 
-    /// One offender is reported and the chain goes on; so many as could fork it halt it.
+    /// Reports a misbehaving validator. Halts the chain if enough validators have equivocated to fork it.
     fn convict(&mut self, now: TimeMs, node: NodeId, offence: Offence, evidence: Evidence) -> Vec<ChainAction> {
         let height = evidence.height();
         if !self.suspects.convict(node, offence, evidence.clone()) {

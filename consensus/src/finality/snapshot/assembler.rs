@@ -1,4 +1,4 @@
-//! Putting a snapshot together from chunks in any order, from any peers.
+//! Reassembly of a snapshot from chunks that arrive in any order and from any peer.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,27 @@ use super::chunk::{self, Pair};
 use super::{SnapshotError, VerifiedManifest};
 use crate::finality::tip::FinalTip;
 
-/// Checks each chunk before its pairs are handed out, and the whole at the end.
+/// Verifies each chunk as it arrives, and the state root at the end.
 #[derive(Debug)]
 pub struct Assembler {
     manifest: VerifiedManifest,
-    /// First and last key of each chunk that came.
+    /// Maps the index of each received chunk to its first and last key.
     spans: BTreeMap<usize, (Vec<u8>, Vec<u8>)>,
 }
 
 impl Assembler {
-    /// Begins with nothing.
+    /// Creates an assembler that has received no chunks.
     pub fn new(manifest: VerifiedManifest) -> Self {
         Self { manifest, spans: BTreeMap::new() }
     }
 
-    /// The manifest it works on.
+    /// Returns the manifest of the snapshot being assembled.
     pub fn manifest(&self) -> &VerifiedManifest {
         &self.manifest
     }
 
-    /// Checks a chunk; its pairs are for the caller to write. A refused chunk stays missing.
+    /// Verifies a chunk and returns its key-value pairs, which the caller must write. A rejected chunk still counts as
+    /// missing.
     pub fn on_chunk(&mut self, index: usize, bytes: &[u8]) -> Result<Vec<Pair>, SnapshotError> {
         let chunks = self.manifest.manifest().chunks.len();
         let info = self.manifest.manifest().chunks.get(index).filter(|_| !self.spans.contains_key(&index));
@@ -46,19 +47,19 @@ impl Assembler {
         Ok(pairs)
     }
 
-    /// The lowest chunks that are missing, at most `limit`.
+    /// Returns the indices of the first `limit` missing chunks.
     pub fn missing(&self, limit: usize) -> Vec<usize> {
         let all = 0..self.manifest.manifest().chunks.len();
         all.filter(|index| !self.spans.contains_key(index)).take(limit).collect()
     }
 
-    /// Whether every chunk came.
+    /// Returns whether all chunks have been received.
     pub fn is_complete(&self) -> bool {
         self.spans.len() == self.manifest.manifest().chunks.len()
     }
 
-    /// Ends the assembly: `recompute` computes the state root of everything written, from the leaves
-    /// (the ledger crate knows how). Only after `Ok` may the state be put in use.
+    /// Verifies the assembled state. `recompute` must compute the state root from the leaves of all written data, as
+    /// the ledger crate does. The state may be used only after this returns `Ok`.
     pub fn finish<E: std::fmt::Display>(
         self,
         recompute: impl FnOnce() -> Result<Hash, E>,

@@ -1,4 +1,4 @@
-//! Cutting sorted pairs into chunks, and reading a chunk back.
+//! Splitting sorted key-value pairs into chunks, and decoding chunks.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec;
@@ -6,27 +6,27 @@ use mesh30k_ledger::types::Hash;
 
 use super::{MAX_CHUNK_BYTES, MAX_CHUNKS, SnapshotError};
 
-/// One key and its value.
+/// A key-value pair.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// Length prefixes of borsh: of the list, and of a key and a value.
+/// Size of the borsh length prefix of a list. Each key and each value has a prefix of the same size.
 const LIST_PREFIX_BYTES: usize = 4;
 const PAIR_PREFIX_BYTES: usize = 8;
 
-/// A chunk as the manifest names it.
+/// A chunk's entry in the manifest.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ChunkInfo {
-    /// BLAKE3 of its bytes.
+    /// BLAKE3 hash of the encoded chunk.
     pub hash: Hash,
     pub bytes: u32,
 }
 
-/// A chunk to store or to send.
+/// An encoded chunk, ready to be stored or sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// Its line in the manifest.
+    /// The chunk's manifest entry.
     pub info: ChunkInfo,
-    /// Strict borsh of its pairs.
+    /// The canonical borsh encoding of the chunk's pairs.
     pub bytes: Vec<u8>,
 }
 
@@ -38,8 +38,8 @@ impl Chunk {
     }
 }
 
-/// Makes chunks of pairs that come in key order, from one consistent view of the state. Holds at
-/// most one chunk.
+/// Splits a stream of key-value pairs into chunks, buffering at most one chunk. The pairs must be in key order and come
+/// from one consistent view of the state.
 #[derive(Debug, Default)]
 pub struct Chunker {
     pairs: Vec<Pair>,
@@ -54,7 +54,7 @@ impl Chunker {
         Self::default()
     }
 
-    /// Adds a pair; returns a chunk when the pair no longer fits into it.
+    /// Adds a pair. If the pair does not fit into the current chunk, returns that chunk and starts a new one.
     pub fn push(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<Option<Chunk>, SnapshotError> {
         if self.last_key.as_ref().is_some_and(|last| *last >= key) {
             return Err(SnapshotError::NotSorted { index: self.pushed });
@@ -72,7 +72,7 @@ impl Chunker {
         Ok(chunk)
     }
 
-    /// The last chunk, if there is a rest, and the lines of all chunks for the manifest.
+    /// Returns the last chunk, if any pairs remain, and the manifest entries of all chunks.
     pub fn finish(mut self) -> Result<(Option<Chunk>, Vec<ChunkInfo>), SnapshotError> {
         let last = if self.pairs.is_empty() { None } else { Some(self.cut()?) };
         Ok((last, self.infos))
@@ -87,7 +87,7 @@ impl Chunker {
     }
 }
 
-/// Checks a chunk against its line and decodes it.
+/// Verifies a chunk against its manifest entry and decodes it.
 pub(super) fn open(index: usize, info: &ChunkInfo, bytes: &[u8]) -> Result<Vec<Pair>, SnapshotError> {
     super::at_most("size of a chunk", bytes.len(), MAX_CHUNK_BYTES)?;
     let found = hash(bytes);
@@ -96,15 +96,15 @@ pub(super) fn open(index: usize, info: &ChunkInfo, bytes: &[u8]) -> Result<Vec<P
     }
     let wrong = |what| SnapshotError::ChunkContent { index, what };
     if usize::try_from(info.bytes).ok() != Some(bytes.len()) {
-        return Err(wrong("its size is not the one in the manifest"));
+        return Err(wrong("its size differs from the manifest"));
     }
     let pairs: Vec<Pair> =
-        codec::decode(bytes, MAX_CHUNK_BYTES).map_err(|_| wrong("its bytes are not a list of pairs"))?;
+        codec::decode(bytes, MAX_CHUNK_BYTES).map_err(|_| wrong("it cannot be decoded as key-value pairs"))?;
     if pairs.is_empty() {
         return Err(wrong("it is empty"));
     }
     if pairs.windows(2).any(|two| matches!(two, [a, b] if a.0 >= b.0)) {
-        return Err(wrong("its keys do not rise"));
+        return Err(wrong("its keys are not strictly increasing"));
     }
     Ok(pairs)
 }
@@ -114,5 +114,5 @@ fn hash(bytes: &[u8]) -> Hash {
 }
 
 fn too_large(found: usize) -> SnapshotError {
-    SnapshotError::TooLarge { what: "size of a pair", found: found as u64, limit: MAX_CHUNK_BYTES as u64 }
+    SnapshotError::TooLarge { what: "size of a key-value pair", found: found as u64, limit: MAX_CHUNK_BYTES as u64 }
 }

@@ -1,4 +1,4 @@
-//! Validators, blocks, votes and certificates to test with.
+//! Test fixtures: validators, blocks, votes and certificates.
 
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_ledger::block::Block;
@@ -9,18 +9,18 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 
-/// Time of the block at height 1; later ones follow every `BLOCK_MS`.
+/// Timestamp of the block at height 1. Later blocks follow at intervals of `BLOCK_MS`.
 pub(crate) const START_MS: u64 = 1_000_000;
 pub(crate) const BLOCK_MS: u64 = 20;
 
-/// A chain's validators with their keys. Validator numbers run from 1.
+/// A chain's validators and their keys. Validator ids start at 1.
 pub(crate) struct Fixture {
     pub(crate) context: ChainContext,
     pub(crate) set: ValidatorSet,
     pub(crate) keys: Vec<SecretKey>,
 }
 
-/// A block and what executing it gives.
+/// A block and its execution result.
 #[derive(Clone)]
 pub(crate) struct Executed {
     pub(crate) block: Block,
@@ -63,7 +63,7 @@ impl Fixture {
         }
     }
 
-    /// Some validator but the proposer, term and time of which the caller chose, on any parent.
+    /// Builds an empty signed block with the given height, parent, timestamp, term and proposer.
     pub(crate) fn block(&self, height: u64, parent: Hash, time_ms: u64, term: u64, proposer: u64) -> Block {
         let header = Header {
             chain: self.context.chain,
@@ -82,7 +82,7 @@ impl Fixture {
         Block::sign(header, Vec::new(), &self.context, self.key(NodeId(proposer)))
     }
 
-    /// A chain of `length` blocks from height 1.
+    /// Builds a chain of `length` blocks, starting at height 1.
     pub(crate) fn chain(&self, length: u64) -> Vec<Executed> {
         let mut parent = self.context.genesis;
         let mut chain = Vec::new();
@@ -117,7 +117,7 @@ impl Fixture {
     }
 }
 
-/// A result of executing a height; another `salt` is another result.
+/// Returns a fake commitment for a height. Different salts give different commitments.
 pub(crate) fn commitment(height: u64, salt: u8) -> Commitment {
     let part = |name: u8| Hash::of(&[&height.to_le_bytes()[..], &[salt, name]].concat());
     Commitment { state_root: part(1), outcomes_root: part(2), blocks_root: part(3) }

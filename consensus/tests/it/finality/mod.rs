@@ -1,4 +1,4 @@
-//! Level 1 finality, in pure code: no Raft, no network, no clock.
+//! Tests of the finality state machines, without Raft, a network or a real clock.
 
 mod fixture;
 mod network;

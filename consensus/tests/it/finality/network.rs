@@ -1,7 +1,7 @@
-//! Validators over a network that loses, repeats and reorders, one seed a schedule.
+//! A seeded simulation of validators on a network that drops, duplicates and reorders messages.
 //!
-//! Ordering is taken as given (Raft's job): every validator gets the same blocks in the same order,
-//! at times of its own. What an honest validator must never do is checked at each step.
+//! Raft is not simulated: every validator receives the same blocks in the same order, at different times. Each step
+//! checks that the honest validators uphold the safety invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +17,11 @@ use rand_chacha::ChaCha8Rng;
 
 use super::fixture::{Executed, Fixture, START_MS, commitment};
 
-/// How a validator behaves.
+/// The behaviour of a simulated validator.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Conduct {
+pub(crate) enum Behaviour {
     Honest,
-    /// Signs a second, different vote for every height and sends both to everybody.
+    /// Signs two conflicting votes at every height and broadcasts both.
     VotesTwice,
     /// Computes a wrong result at this height.
     DivergesAt(u64),
@@ -36,7 +36,7 @@ enum Message {
 
 struct Node {
     id: NodeId,
-    conduct: Conduct,
+    behaviour: Behaviour,
     tracker: Option<ChainTracker>,
     log: Option<SignLog<MemorySignFile>>,
     file: MemorySignFile,
@@ -56,7 +56,7 @@ pub(crate) struct Network {
     sent: u64,
     loss: f64,
     crashes: f64,
-    /// What became final at a height, on any honest validator.
+    /// Maps each height to the block id and commitment finalised by the honest validators.
     finals: BTreeMap<Height, (Hash, Hash)>,
     released: BTreeMap<(NodeId, VoteKey), Hash>,
     pub(crate) evidence: Vec<(NodeId, Evidence)>,
@@ -64,12 +64,12 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    pub(crate) fn new(seed: u64, conducts: &[Conduct], heights: u64) -> Self {
-        let fixture = Fixture::new(conducts.len());
+    pub(crate) fn new(seed: u64, behaviours: &[Behaviour], heights: u64) -> Self {
+        let fixture = Fixture::new(behaviours.len());
         let chain = fixture.chain(heights);
-        let nodes = conducts.iter().zip(1_u64..).map(|(&conduct, id)| Node {
+        let nodes = behaviours.iter().zip(1_u64..).map(|(&behaviour, id)| Node {
             id: NodeId(id),
-            conduct,
+            behaviour,
             tracker: None,
             log: None,
             file: MemorySignFile::new(),
@@ -96,8 +96,9 @@ impl Network {
         }
     }
 
-    /// Runs for at most `ms`, losing this share of messages, crashing a validator this often in a ms.
-    /// Ends earlier when nothing can happen any more.
+    /// Runs the simulation for at most `ms` milliseconds. Stops early once every validator has finished or halted and
+    /// no messages are in flight. `loss` is the message loss probability. `crashes` is the crash probability per
+    /// validator and millisecond.
     pub(crate) fn run(&mut self, ms: u64, loss: f64, crashes: f64) {
         (self.loss, self.crashes) = (loss, crashes);
         for _ in 0..ms {
@@ -174,7 +175,7 @@ impl Network {
         }
     }
 
-    /// The next ordered block reaches a validator some time after its own time.
+    /// Delivers the next ordered block to a validator, at a random delay after the block's timestamp.
     fn apply_ordered(&mut self, index: usize) {
         let slow = self.random.random_bool(0.8);
         let node = &mut self.nodes[index];
@@ -183,7 +184,7 @@ impl Network {
             return;
         }
         let height = next.height().0;
-        let result = if node.conduct == Conduct::DivergesAt(height) {
+        let result = if node.behaviour == Behaviour::DivergesAt(height) {
             commitment(height, u8::try_from(node.id.0).unwrap())
         } else {
             next.commitment
@@ -233,7 +234,7 @@ impl Network {
                     assert!(before.is_none_or(|before| before == hash), "two votes of {} released", vote.validator);
                     let signed = vote.sign(self.fixture.key(vote.validator));
                     self.broadcast(index, &Message::Vote(signed));
-                    if self.nodes[index].conduct == Conduct::VotesTwice {
+                    if self.nodes[index].behaviour == Behaviour::VotesTwice {
                         let mut other = vote;
                         other.commitment = Hash::of(b"a lie");
                         let signed = other.sign(self.fixture.key(vote.validator));
@@ -246,7 +247,7 @@ impl Network {
                 ChainAction::Finalize { height, certificate } => self.finalize(index, height, certificate),
                 ChainAction::RequestVotes { height, .. } => self.broadcast(index, &Message::Request(height)),
                 ChainAction::OwnVoteSeen { vote } => {
-                    if self.nodes[index].conduct == Conduct::Honest {
+                    if self.nodes[index].behaviour == Behaviour::Honest {
                         let log = self.nodes[index].log.as_mut().expect("a running validator has its log");
                         log.witness(VoteKey::of(&vote), vote.signing_hash()).expect("all own votes are in the log");
                     }

@@ -1,4 +1,4 @@
-//! Observers: gaps, disorder, lies.
+//! Observer tests: gaps, reordering and invalid input.
 
 use mesh30k_consensus::finality::observer::{BODY_WINDOW, GAP_GRACE_MS, HEADER_WINDOW};
 use mesh30k_consensus::finality::{HaltCause, Observer, ObserverAction, Refusal};
@@ -55,7 +55,7 @@ fn applied(actions: &[ObserverAction]) -> Vec<u64> {
 }
 
 #[test]
-fn blocks_are_applied_one_by_one_in_order() {
+fn applies_blocks_in_height_order() {
     let world = World::new(3);
     let mut observer = world.observer();
     assert!(applied(&world.give(&mut observer, NOW, 2)).is_empty());
@@ -68,7 +68,7 @@ fn blocks_are_applied_one_by_one_in_order() {
 }
 
 #[test]
-fn a_gap_is_asked_for_after_a_grace_and_again_with_growing_pauses() {
+fn requests_gap_after_grace_period_with_backoff() {
     let world = World::new(5);
     let mut observer = world.observer();
     assert!(world.give(&mut observer, NOW, 5).is_empty());
@@ -84,7 +84,7 @@ fn a_gap_is_asked_for_after_a_grace_and_again_with_growing_pauses() {
 }
 
 #[test]
-fn a_missing_body_is_asked_for_at_once_and_a_wrong_one_refused() {
+fn requests_missing_body_and_rejects_wrong_one() {
     let world = World::new(1);
     let mut observer = world.observer();
     let actions = world.announce(&mut observer, NOW, 1);
@@ -93,7 +93,7 @@ fn a_missing_body_is_asked_for_at_once_and_a_wrong_one_refused() {
     let mut other = world.fixture.block(1, world.fixture.context.genesis, START_MS + 3, 1, 1);
     assert!(observer.on_block(NOW, PEER, other.clone(), world.certificate(1)).is_empty());
     assert_eq!(observer.refusals().of(PEER, Refusal::OtherBlock), 1);
-    // The right header over a body that is not its own.
+    // The correct header with a mismatching body.
     other.header = world.at(1).block.header;
     let key = mesh30k_ledger::keys::SecretKey::from_seed([9; 32]);
     other.transactions = vec![super::snapshot::some_transaction(&world.fixture, &key)];
@@ -103,7 +103,7 @@ fn a_missing_body_is_asked_for_at_once_and_a_wrong_one_refused() {
 }
 
 #[test]
-fn certificates_of_others_are_refused() {
+fn rejects_invalid_certificates() {
     let world = World::new(2);
     let mut observer = world.observer();
     let header = world.at(1).block.header;
@@ -123,7 +123,7 @@ fn certificates_of_others_are_refused() {
 }
 
 #[test]
-fn what_is_held_is_bounded_and_a_far_tip_is_still_reached() {
+fn buffers_are_bounded_when_far_behind() {
     let length = HEADER_WINDOW + 40;
     let world = World::new(length);
     let mut observer = world.observer();
@@ -140,7 +140,7 @@ fn what_is_held_is_bounded_and_a_far_tip_is_still_reached() {
 }
 
 #[test]
-fn lossy_gossip_and_fetching_reach_the_tip_without_asking_twice_for_what_is_coming() {
+fn catches_up_under_loss_with_bounded_requests() {
     for seed in 0..30 {
         let world = World::new(80);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -188,7 +188,7 @@ fn lossy_gossip_and_fetching_reach_the_tip_without_asking_twice_for_what_is_comi
 }
 
 #[test]
-fn another_result_than_the_certified_one_halts() {
+fn halts_when_execution_contradicts_certificate() {
     for refused in [false, true] {
         let world = World::new(2);
         let mut observer = world.observer();
@@ -207,7 +207,7 @@ fn another_result_than_the_certified_one_halts() {
 }
 
 #[test]
-fn two_certified_blocks_at_one_height_halt() {
+fn halts_on_conflicting_certificates() {
     let world = World::new(1);
     let block = world.fixture.block(1, world.fixture.context.genesis, START_MS + 9, 2, 2);
     let other = Executed { block, commitment: commitment(1, 3) };

@@ -1,8 +1,8 @@
-//! When a leader proposes, and with which time.
+//! Tests of proposal timing and block timestamps.
 
 use mesh30k_consensus::finality::proposer::{
-    Decision, GATHER_MS, HALTED_PACE_MS, IDLE_BLOCK_MS, PIPELINE_DEPTH, PROPOSAL_GAP_MS, ProposalReason, Proposer,
-    ProposerView, RETURN_MS, STEP_DOWN_AGAIN_MS, WORTH_A_BLOCK, WaitReason,
+    BATCH_DELAY_MS, Decision, FULL_BATCH_TXS, HALTED_STEP_DOWN_INTERVAL_MS, IDLE_BLOCK_MS, PIPELINE_DEPTH,
+    PROPOSAL_GAP_MS, ProposalReason, Proposer, ProposerView, RESUBMIT_WAIT_MS, STEP_DOWN_AGAIN_MS, WaitReason,
 };
 use mesh30k_ledger::types::{Height, TimeMs};
 use proptest::prelude::*;
@@ -33,13 +33,13 @@ fn waits(proposer: &Proposer, view: &ProposerView) -> WaitReason {
 }
 
 #[test]
-fn each_condition_alone_holds_a_proposal_back() {
+fn each_wait_condition_blocks_proposal() {
     let proposer = Proposer::new(NOW);
     let ready = ready();
     assert_eq!(proposer.decide(NOW, &ready), Decision::Propose { time: NOW, reason: ProposalReason::Work });
     assert_eq!(waits(&proposer, &ProposerView { leader: false, ..ready }), WaitReason::NotLeader);
     assert_eq!(waits(&proposer, &ProposerView { epoch_over: true, ..ready }), WaitReason::EpochOver);
-    // An old term's log is applied, this term's first entry is not.
+    // The previous term's entries are applied, but this term's first entry is not.
     assert_eq!(waits(&proposer, &ProposerView { applied: (2, 40), ..ready }), WaitReason::LogNotApplied);
     assert_eq!(waits(&proposer, &ProposerView { applied: (3, 39), ..ready }), WaitReason::LogNotApplied);
     assert_eq!(waits(&proposer, &ProposerView { unfinal: PIPELINE_DEPTH, ..ready }), WaitReason::PipelineFull);
@@ -47,7 +47,7 @@ fn each_condition_alone_holds_a_proposal_back() {
 }
 
 #[test]
-fn proposals_keep_their_distance() {
+fn enforces_minimum_proposal_interval() {
     let mut proposer = Proposer::new(NOW);
     proposer.proposed(NOW, 3, Height(10), 1);
     assert_eq!(waits(&proposer, &ready()), WaitReason::InFlight);
@@ -59,29 +59,29 @@ fn proposals_keep_their_distance() {
 }
 
 #[test]
-fn little_work_gathers_while_a_block_is_under_way_and_much_does_not() {
+fn batching_delay_applies_only_to_small_blocks() {
     let mut proposer = Proposer::new(NOW);
     proposer.proposed(NOW, 3, Height(10), 60);
     proposer.on_block(NOW, true, 3, Height(10));
     let at = NOW.plus_ms(PROPOSAL_GAP_MS);
     let under_way = ProposerView { tip_height: Height(10), unfinal: 1, waiting: 59, ..ready() };
-    let until = Some(NOW.plus_ms(GATHER_MS));
+    let until = Some(NOW.plus_ms(BATCH_DELAY_MS));
     assert_eq!(proposer.decide(at, &under_way), Decision::Wait { until, reason: WaitReason::Gap });
-    assert!(matches!(proposer.decide(NOW.plus_ms(GATHER_MS), &under_way), Decision::Propose { .. }));
-    let much = ProposerView { waiting: WORTH_A_BLOCK, ..under_way };
+    assert!(matches!(proposer.decide(NOW.plus_ms(BATCH_DELAY_MS), &under_way), Decision::Propose { .. }));
+    let much = ProposerView { waiting: FULL_BATCH_TXS, ..under_way };
     assert!(matches!(proposer.decide(at, &much), Decision::Propose { .. }));
-    // Final: whoever waited for it comes again, but nobody waits long for them.
+    // After finality, the leader waits briefly for the same clients to submit again.
     proposer.on_final(at);
     let first = ProposerView { unfinal: 0, waiting: 1, ..under_way };
-    let until = Some(at.plus_ms(RETURN_MS));
+    let until = Some(at.plus_ms(RESUBMIT_WAIT_MS));
     assert_eq!(proposer.decide(at, &first), Decision::Wait { until, reason: WaitReason::Gap });
-    assert!(matches!(proposer.decide(at.plus_ms(RETURN_MS), &first), Decision::Propose { .. }));
+    assert!(matches!(proposer.decide(at.plus_ms(RESUBMIT_WAIT_MS), &first), Decision::Propose { .. }));
     let half = ProposerView { waiting: 30, ..first };
     assert!(matches!(proposer.decide(at, &half), Decision::Propose { .. }));
 }
 
 #[test]
-fn an_idle_leader_proposes_at_deadlines_and_every_five_seconds() {
+fn idle_leader_proposes_on_deadline_and_idle_interval() {
     let proposer = Proposer::new(NOW);
     let idle = ProposerView { waiting: 0, ..ready() };
     let idle_at = NOW.plus_ms(IDLE_BLOCK_MS);
@@ -95,11 +95,11 @@ fn an_idle_leader_proposes_at_deadlines_and_every_five_seconds() {
 }
 
 #[test]
-fn one_height_is_built_once_in_a_term() {
+fn proposes_each_height_once_per_term() {
     let mut proposer = Proposer::new(NOW);
     proposer.proposed(NOW, 3, Height(10), 1);
     assert_eq!(waits(&proposer, &ready()), WaitReason::InFlight);
-    // Ordered, but it did not extend the chain: somebody else has to go on.
+    // The block was ordered but did not extend the chain, so the leader must step down.
     proposer.on_block(NOW, false, 3, Height(10));
     assert_eq!(proposer.decide(NOW, &ready()), Decision::StepDown);
     proposer.stepped_down(NOW, 3);
@@ -107,7 +107,7 @@ fn one_height_is_built_once_in_a_term() {
     assert_eq!(proposer.decide(NOW.plus_ms(STEP_DOWN_AGAIN_MS), &ready()), Decision::StepDown);
     let later = ProposerView { term: 4, applied: (4, 40), ..ready() };
     assert!(matches!(proposer.decide(NOW.plus_ms(10), &later), Decision::Propose { .. }));
-    // Nobody has ordered it, and perhaps nobody has it: there is no other for this height before the next term.
+    // The block was never ordered and may be lost. Even so, no other block is proposed at this height in this term.
     let mut proposer = Proposer::new(NOW);
     proposer.proposed(NOW, 3, Height(10), 1);
     let much_later = NOW.plus_ms(1_000_000);
@@ -116,30 +116,31 @@ fn one_height_is_built_once_in_a_term() {
     assert!(matches!(proposer.decide(much_later, &later), Decision::Propose { .. }));
 }
 
-/// What may happen between two looks at a proposer.
+/// A random event that occurs between two calls to `decide`.
 #[derive(Clone, Copy, Debug)]
 enum Turn {
-    /// Nothing that it hears of.
+    /// Nothing happens.
     Silence,
-    /// Its last block is ordered; whether it extends the chain depends on what came before.
+    /// The proposer's last block is ordered. Whether it extends the chain depends on earlier events.
     Ordered,
-    /// Somebody else's block is.
+    /// Another proposer's block is ordered.
     Other,
-    /// It is elected again.
+    /// The proposer is re-elected in a new term.
     Elected,
 }
 
 proptest! {
-    /// The ledger punishes a second block for one place, whatever became of the first.
+    /// Signing a second block for the same term and height is a slashable offence, even if the first block was never
+    /// ordered.
     #[test]
-    fn no_place_is_signed_twice(
+    fn never_signs_same_term_and_height_twice(
         turns in prop::collection::vec(
             prop::sample::select(vec![Turn::Silence, Turn::Ordered, Turn::Ordered, Turn::Other, Turn::Elected]),
             1..200,
         ),
     ) {
         let (mut proposer, mut view, mut signed) = (Proposer::new(NOW), ready(), Vec::new());
-        for (now, turn) in (1..).map(|n| NOW.plus_ms(n * GATHER_MS)).zip(turns) {
+        for (now, turn) in (1..).map(|n| NOW.plus_ms(n * BATCH_DELAY_MS)).zip(turns) {
             let place = (view.term, view.tip_height.next());
             match proposer.decide(now, &view) {
                 Decision::Propose { .. } => {
@@ -169,7 +170,7 @@ proptest! {
 }
 
 #[test]
-fn a_halted_leader_hands_on_at_once_and_in_later_terms_at_the_pace_of_an_idle_chain() {
+fn halted_leader_steps_down_with_rate_limit() {
     let mut proposer = Proposer::new(NOW);
     let halted = ProposerView { halted: true, ..ready() };
     assert_eq!(waits(&proposer, &ProposerView { leader: false, ..halted }), WaitReason::NotLeader);
@@ -178,18 +179,18 @@ fn a_halted_leader_hands_on_at_once_and_in_later_terms_at_the_pace_of_an_idle_ch
     assert_eq!(waits(&proposer, &halted), WaitReason::SteppingDown);
     assert_eq!(proposer.decide(NOW.plus_ms(STEP_DOWN_AGAIN_MS), &halted), Decision::StepDown, "its word was lost");
     let again = ProposerView { term: 5, applied: (5, 41), ..halted };
-    let until = Some(NOW.plus_ms(HALTED_PACE_MS));
+    let until = Some(NOW.plus_ms(HALTED_STEP_DOWN_INTERVAL_MS));
     assert_eq!(proposer.decide(NOW.plus_ms(1), &again), Decision::Wait { until, reason: WaitReason::SteppingDown });
-    assert_eq!(proposer.decide(NOW.plus_ms(HALTED_PACE_MS), &again), Decision::StepDown);
-    // The clock was set back in between.
+    assert_eq!(proposer.decide(NOW.plus_ms(HALTED_STEP_DOWN_INTERVAL_MS), &again), Decision::StepDown);
+    // The clock has stepped back in the meantime.
     assert_eq!(proposer.decide(TimeMs(NOW.0 - 900_000), &again), Decision::StepDown);
-    // Operators had it go on.
+    // Operators have resumed the chain.
     assert!(matches!(proposer.decide(NOW.plus_ms(1), &ready()), Decision::Propose { .. }));
 }
 
 proptest! {
     #[test]
-    fn block_time_rises_and_is_never_behind_the_clock(now in 0_u64..1 << 50, tip in 0_u64..1 << 50) {
+    fn block_time_increases_and_never_trails_clock(now in 0_u64..1 << 50, tip in 0_u64..1 << 50) {
         let view = ProposerView { tip_time: TimeMs(tip), ..ready() };
         let decision = Proposer::new(TimeMs(now)).decide(TimeMs(now), &view);
         let Decision::Propose { time, .. } = decision else { return Err(TestCaseError::fail("no proposal")) };
@@ -198,7 +199,7 @@ proptest! {
 }
 
 #[test]
-fn a_clock_that_is_set_back_stops_no_leader() {
+fn leader_keeps_proposing_after_clock_steps_back() {
     let mut proposer = Proposer::new(NOW);
     proposer.proposed(NOW, 3, Height(10), 1);
     proposer.on_block(NOW, true, 3, Height(10));

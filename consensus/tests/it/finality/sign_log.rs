@@ -1,4 +1,4 @@
-//! The sign-log through crashes, damage and misuse.
+//! Sign-log tests: crashes, corruption and misuse.
 
 use mesh30k_consensus::finality::sign_file::{DiskSignFile, MemorySignFile, SignFile, SignFileError};
 use mesh30k_consensus::finality::sign_log::ROTATE_AT_RECORDS;
@@ -27,7 +27,7 @@ fn open(file: &MemorySignFile, expected: SignLogExpectation) -> Result<SignLog<M
     SignLog::over(file.clone(), public(), expected)
 }
 
-/// A log with votes for heights 1 to `heights`, and its durable length after each.
+/// Returns a log file with votes for heights 1 to `heights`, and the file's synced length after each vote.
 fn filled(heights: u64) -> (MemorySignFile, Vec<usize>) {
     let file = MemorySignFile::new();
     let mut log = open(&file, FRESH).unwrap();
@@ -40,7 +40,7 @@ fn filled(heights: u64) -> (MemorySignFile, Vec<usize>) {
 }
 
 #[test]
-fn one_vote_a_key_and_the_same_one_again() {
+fn allows_only_identical_vote_per_key() {
     let (file, _) = filled(5);
     for reopened in [false, true] {
         let mut log = open(&file, EXISTING).unwrap();
@@ -52,25 +52,25 @@ fn one_vote_a_key_and_the_same_one_again() {
             let text = error.to_string();
             assert!(text.contains(&recorded.to_string()) && text.contains(&asked.to_string()), "{text}");
         }
-        // Below the last vote nothing new is signed, in this round or an earlier one.
-        assert!(matches!(log.record(at(0), vote(0, 0)), Err(SignLogError::NotRising { .. })));
+        // A new vote at a lower position than the last recorded vote is refused.
+        assert!(matches!(log.record(at(0), vote(0, 0)), Err(SignLogError::OutOfOrder { .. })));
     }
     let mut log = open(&file, EXISTING).unwrap();
     let next_round = VoteKey { round: Round(1), ..at(1) };
     assert_eq!(log.record(next_round, vote(1, 1)).unwrap(), Recorded::New);
-    assert!(matches!(log.record(at(6), vote(6, 0)), Err(SignLogError::NotRising { .. })));
+    assert!(matches!(log.record(at(6), vote(6, 0)), Err(SignLogError::OutOfOrder { .. })));
     let second_phase = VoteKey { phase: Phase::Second, ..at(3) };
     assert_eq!(log.record(second_phase, vote(3, 2)).unwrap(), Recorded::New, "phases rise separately");
 }
 
 #[test]
-fn a_vote_released_survives_a_crash_at_every_byte_of_the_next_write() {
+fn recorded_votes_survive_torn_write_at_any_byte() {
     let (file, lengths) = filled(4);
     let whole = file.synced().unwrap();
     for released in 0..4 {
         let (from, to) = (lengths[released], lengths[released + 1]);
         for cut in from..=to {
-            // What a crash leaves of the write: a prefix, or the full length with zeros behind.
+            // A crash leaves either a prefix of the write, or a prefix padded with zeros to the full length.
             for zeros in [0, to - cut] {
                 let mut left = whole[..cut].to_vec();
                 left.resize(cut + zeros, 0);
@@ -79,7 +79,8 @@ fn a_vote_released_survives_a_crash_at_every_byte_of_the_next_write() {
                     assert_eq!(log.record(at(height), vote(height, 0)).unwrap(), Recorded::Again);
                     assert!(matches!(log.record(at(height), vote(height, 1)), Err(SignLogError::Different { .. })));
                 }
-                // The torn vote was never released: another one may take its place, and lasts.
+                // The torn vote was never sent, so a different vote may take its place. After that, the original vote
+                // is refused.
                 let torn = released as u64 + 1;
                 if log.record(at(torn), vote(torn, 1)).is_ok() {
                     assert!(cut < to, "a complete record counts");
@@ -91,12 +92,12 @@ fn a_vote_released_survives_a_crash_at_every_byte_of_the_next_write() {
 }
 
 #[test]
-fn nothing_is_released_before_it_is_synced() {
+fn failed_sync_poisons_log() {
     let (file, _) = filled(2);
     let mut log = open(&file, EXISTING).unwrap();
     file.fail_syncs_after(0);
     assert!(matches!(log.record(at(3), vote(3, 0)), Err(SignLogError::Io(_))));
-    // After a failed sync nobody knows what is on disk: no more signing, not even of old votes.
+    // After a failed sync the on-disk state is unknown, so even recorded votes are refused.
     assert!(matches!(log.record(at(3), vote(3, 0)), Err(SignLogError::Poisoned)));
     assert!(matches!(log.record(at(1), vote(1, 0)), Err(SignLogError::Poisoned)));
     drop(log);
@@ -107,7 +108,7 @@ fn nothing_is_released_before_it_is_synced() {
 }
 
 #[test]
-fn damage_other_than_a_torn_end_refuses_to_sign() {
+fn corruption_other_than_torn_tail_prevents_signing() {
     let (file, _) = filled(3);
     let whole = file.synced().unwrap();
     for byte in 0..whole.len() {
@@ -130,10 +131,10 @@ fn damage_other_than_a_torn_end_refuses_to_sign() {
 }
 
 #[test]
-fn a_missing_or_restored_log_refuses_until_a_new_epoch() {
+fn missing_or_restored_log_refuses_until_next_epoch() {
     let missing = open(&MemorySignFile::new(), EXISTING).map(|log| log.refused());
     assert!(matches!(missing, Err(SignLogError::Missing)));
-    // Yesterday's copy: the chain has seen height 5 of this validator.
+    // Restore an old backup, although the chain has seen this validator's vote at height 5.
     let (file, lengths) = filled(5);
     let restored = MemorySignFile::with_bytes(file.synced().unwrap()[..lengths[3]].to_vec());
     let expected = SignLogExpectation::Existing { at_least: Some(at(5)) };
@@ -141,7 +142,7 @@ fn a_missing_or_restored_log_refuses_until_a_new_epoch() {
     assert!(matches!(&error, SignLogError::Behind { last, seen } if *last == Some(at(3)) && *seen == at(5)));
     assert!(error.to_string().contains("until a new epoch"), "{error}");
     assert!(open(&file, expected).is_ok());
-    // A new log begins with the next epoch and signs nothing before.
+    // A new log starts at the next epoch and refuses earlier ones.
     let mut log = open(&MemorySignFile::new(), SignLogExpectation::Fresh { first_epoch: Epoch(1) }).unwrap();
     assert!(matches!(log.record(at(6), vote(6, 0)), Err(SignLogError::BeforeLog { .. })));
     log.record(VoteKey { epoch: Epoch(1), ..at(6) }, vote(6, 0)).unwrap();
@@ -151,7 +152,7 @@ fn a_missing_or_restored_log_refuses_until_a_new_epoch() {
 }
 
 #[test]
-fn a_foreign_vote_of_the_own_key_is_a_lasting_refusal() {
+fn unrecorded_own_vote_disables_signing_durably() {
     for (seen, salt) in [(at(9), 0), (at(2), 1)] {
         let (file, _) = filled(3);
         let mut log = open(&file, EXISTING).unwrap();
@@ -165,9 +166,10 @@ fn a_foreign_vote_of_the_own_key_is_a_lasting_refusal() {
     }
 }
 
-/// What was proposed in a term only the process knows that led it: whatever Raft says, nobody goes on in it.
+/// The sign-log does not store proposed blocks. After a restart, a validator therefore must not propose in a term in
+/// which it was already leader, even if Raft allows it.
 #[test]
-fn a_term_that_was_led_is_over_after_a_restart() {
+fn recorded_term_is_refused_after_restart() {
     let term = |epoch, round, term| TermKey { epoch: Epoch(epoch), round: Round(round), term };
     let (file, _) = filled(2);
     let mut log = open(&file, EXISTING).unwrap();
@@ -176,31 +178,31 @@ fn a_term_that_was_led_is_over_after_a_restart() {
     file.lose_unsynced();
     let mut log = open(&file, EXISTING).unwrap();
     for over in [3, 2, 1] {
-        assert!(matches!(log.record_term(term(0, 0, over)), Err(SignLogError::TermOver { .. })), "{over}");
+        assert!(matches!(log.record_term(term(0, 0, over)), Err(SignLogError::TermAlreadyUsed { .. })), "{over}");
     }
-    // Terms begin anew in another round or epoch, for it is another place; votes go on beside them.
+    // Term numbers restart in a new round or epoch. Votes are recorded independently of terms.
     for next in [term(0, 0, 4), term(0, 1, 1), term(1, 1, 1)] {
         log.record_term(next).unwrap();
     }
-    assert!(matches!(log.record_term(term(0, 9, 9)), Err(SignLogError::TermOver { .. })));
+    assert!(matches!(log.record_term(term(0, 9, 9)), Err(SignLogError::TermAlreadyUsed { .. })));
     assert_eq!(log.record(at(3), vote(3, 0)).unwrap(), Recorded::New);
     for height in 4..=ROTATE_AT_RECORDS as u64 + 500 {
         log.record(at(height), vote(height, 0)).unwrap();
     }
     drop(log);
     let mut log = open(&file, EXISTING).unwrap();
-    assert!(matches!(log.record_term(term(1, 1, 1)), Err(SignLogError::TermOver { .. })), "a rotation keeps it");
+    assert!(matches!(log.record_term(term(1, 1, 1)), Err(SignLogError::TermAlreadyUsed { .. })), "a rotation keeps it");
     assert!(log.witness(at(1_000_000), vote(9, 9)).is_err());
     assert!(matches!(log.record_term(term(0, 1, 2)), Err(SignLogError::Refusing { .. })));
 
     let fresh = SignLogExpectation::Fresh { first_epoch: Epoch(2) };
     let mut late = open(&MemorySignFile::new(), fresh).unwrap();
-    assert!(matches!(late.record_term(term(1, 5, 5)), Err(SignLogError::TermOver { .. })), "before the log");
+    assert!(matches!(late.record_term(term(1, 5, 5)), Err(SignLogError::TermAlreadyUsed { .. })), "before the log");
     late.record_term(term(2, 0, 1)).unwrap();
 }
 
 #[test]
-fn rotation_bounds_the_file_and_forgets_no_refusal() {
+fn rotation_bounds_file_and_keeps_refusal() {
     let heights = ROTATE_AT_RECORDS as u64 + 500;
     let file = MemorySignFile::new();
     let mut log = open(&file, FRESH).unwrap();
@@ -214,14 +216,15 @@ fn rotation_bounds_the_file_and_forgets_no_refusal() {
     let mut log = open(&file, EXISTING).unwrap();
     assert_eq!((log.last(Phase::First), log.refused()), (Some(next(heights)), Some(Epoch(0))));
     assert_eq!(log.record(next(heights), vote(heights, 0)).unwrap(), Recorded::Again);
-    assert!(matches!(log.record(next(1), vote(1, 1)), Err(SignLogError::NotRising { .. })));
-    // Its absence proves nothing any more; a vote above the last one still does.
+    assert!(matches!(log.record(next(1), vote(1, 1)), Err(SignLogError::OutOfOrder { .. })));
+    // Seeing an old vote that was dropped by rotation is not an error. Seeing a vote later than the last recorded one
+    // still disables signing.
     log.witness(next(1), vote(1, 0)).unwrap();
     assert!(log.witness(next(heights + 1), vote(0, 0)).is_err());
 }
 
 #[test]
-fn on_disk_it_is_locked_and_survives_reopening() {
+fn disk_log_is_locked_and_survives_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("sign.log");
     let mut log = SignLog::open(&path, public(), FRESH).unwrap();
@@ -237,14 +240,14 @@ fn on_disk_it_is_locked_and_survives_reopening() {
         log.record(at(height), vote(height, 0)).unwrap();
     }
     drop(log);
-    // A torn end on the real file is cut off durably.
+    // A torn tail on a real file is durably truncated.
     let length = std::fs::metadata(&path).unwrap().len();
     let mut file = DiskSignFile::open(&path).unwrap();
     file.append(&[1, 2, 3]).unwrap();
     drop(file);
     drop(SignLog::open(&path, public(), EXISTING).unwrap());
     assert_eq!(std::fs::metadata(&path).unwrap().len(), length);
-    // Replacing keeps what is asked for, and the lock.
+    // `replace` writes the new contents and keeps the lock.
     let mut file = DiskSignFile::open(&path).unwrap();
     file.replace(b"new").unwrap();
     file.append(b"er").unwrap();

@@ -1,16 +1,17 @@
-//! Many schedules: agreement always, finality once the network heals, culprits named.
+//! Seeded finality simulations. They check safety, liveness after the network heals, and that misbehaving validators
+//! are correctly identified.
 
 use std::collections::BTreeSet;
 
 use mesh30k_consensus::finality::{Evidence, HaltCause};
 use mesh30k_ledger::types::{Height, NodeId};
 
-use super::network::{Conduct, Network};
+use super::network::{Behaviour, Network};
 
 const HEIGHTS: u64 = 24;
 
-fn honest(count: usize) -> Vec<Conduct> {
-    vec![Conduct::Honest; count]
+fn honest(count: usize) -> Vec<Behaviour> {
+    vec![Behaviour::Honest; count]
 }
 
 #[test]
@@ -27,7 +28,7 @@ fn honest_validators_agree_and_finish_after_healing() {
 }
 
 #[test]
-fn nothing_is_final_without_a_quorum() {
+fn finality_requires_quorum() {
     let mut network = Network::new(1, &honest(4), HEIGHTS);
     network.run(2_000, 1.0, 0.0);
     assert_eq!(network.final_heights(), [0, 0, 0, 0]);
@@ -36,12 +37,12 @@ fn nothing_is_final_without_a_quorum() {
 }
 
 #[test]
-fn a_validator_that_votes_twice_is_named_and_changes_nothing() {
+fn double_voter_is_reported_and_chain_continues() {
     for (validators, seeds) in [(4, 12), (7, 4)] {
         for seed in 0..seeds {
-            let mut conducts = honest(validators);
-            conducts[2] = Conduct::VotesTwice;
-            let mut network = Network::new(seed, &conducts, HEIGHTS);
+            let mut behaviours = honest(validators);
+            behaviours[2] = Behaviour::VotesTwice;
+            let mut network = Network::new(seed, &behaviours, HEIGHTS);
             network.run(500, 0.2, 0.0);
             network.run(9_000, 0.0, 0.0);
             let finals = network.final_heights();
@@ -55,11 +56,11 @@ fn a_validator_that_votes_twice_is_named_and_changes_nothing() {
 }
 
 #[test]
-fn a_diverging_executor_halts_and_the_others_name_it() {
+fn diverging_validator_halts_and_is_reported() {
     for seed in 0..12 {
-        let mut conducts = honest(4);
-        conducts[3] = Conduct::DivergesAt(9);
-        let mut network = Network::new(seed, &conducts, HEIGHTS);
+        let mut behaviours = honest(4);
+        behaviours[3] = Behaviour::DivergesAt(9);
+        let mut network = Network::new(seed, &behaviours, HEIGHTS);
         network.run(500, 0.2, 0.001);
         network.run(9_000, 0.0, 0.0);
         assert_eq!(network.final_heights(), [HEIGHTS, HEIGHTS, HEIGHTS, 8], "seed {seed}");
@@ -75,10 +76,10 @@ fn a_diverging_executor_halts_and_the_others_name_it() {
 }
 
 #[test]
-fn votes_that_cannot_agree_halt_everybody_at_the_same_block() {
+fn split_vote_halts_all_at_same_block() {
     for seed in 0..8 {
-        let conducts = [Conduct::Honest, Conduct::Honest, Conduct::DivergesAt(6), Conduct::DivergesAt(6)];
-        let mut network = Network::new(seed, &conducts, HEIGHTS);
+        let behaviours = [Behaviour::Honest, Behaviour::Honest, Behaviour::DivergesAt(6), Behaviour::DivergesAt(6)];
+        let mut network = Network::new(seed, &behaviours, HEIGHTS);
         network.run(9_000, 0.1, 0.0);
         assert_eq!(network.final_heights(), [5; 4], "seed {seed}");
         assert_eq!(network.halts.len(), 4, "seed {seed}");
@@ -91,10 +92,10 @@ fn votes_that_cannot_agree_halt_everybody_at_the_same_block() {
 }
 
 #[test]
-fn two_liars_of_four_halt_the_chain() {
-    let conducts = [Conduct::Honest, Conduct::Honest, Conduct::VotesTwice, Conduct::VotesTwice];
+fn two_equivocators_of_four_halt_chain() {
+    let behaviours = [Behaviour::Honest, Behaviour::Honest, Behaviour::VotesTwice, Behaviour::VotesTwice];
     for seed in 0..12 {
-        let mut network = Network::new(seed, &conducts, HEIGHTS);
+        let mut network = Network::new(seed, &behaviours, HEIGHTS);
         network.run(9_000, 0.0, 0.0);
         for honest in [NodeId(1), NodeId(2)] {
             let report = network.halts.get(&honest).expect("honest validators halt");

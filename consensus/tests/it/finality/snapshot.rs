@@ -1,4 +1,4 @@
-//! Snapshots: whole ones arrive, every kind of tampering is refused.
+//! Snapshot tests: valid snapshots are assembled, and tampered ones are rejected.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -33,7 +33,7 @@ pub(crate) fn some_transaction(fixture: &Fixture, key: &SecretKey) -> SignedTran
     tx.sign(&[key])
 }
 
-/// Stands for the ledger's recomputation: any function of all pairs will do here.
+/// A stub for the ledger's state root computation. Any hash of all key-value pairs is sufficient here.
 fn root(state: &BTreeMap<Vec<u8>, Vec<u8>>) -> Hash {
     Hash::of(&codec::encode(&state.iter().map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<Pair>>()))
 }
@@ -86,7 +86,7 @@ impl Made {
 }
 
 #[test]
-fn a_snapshot_arrives_whole_in_any_order() {
+fn assembles_chunks_in_any_order() {
     let state = state(900, 5_000);
     let made = make(&state);
     assert!(made.chunks.len() >= 4);
@@ -108,14 +108,14 @@ fn a_snapshot_arrives_whole_in_any_order() {
 }
 
 #[test]
-fn a_manifest_names_a_hundred_gibibytes_of_state() {
+fn manifest_supports_100_gib_of_state() {
     let mut made = make(&state(3, 10));
     made.manifest.chunks = vec![made.chunks[0].info.clone(); 100 << 10];
     assert_eq!(made.assembler().missing(usize::MAX).len(), 100 << 10);
 }
 
 #[test]
-fn a_manifest_that_is_not_certified_for_this_chain_is_refused() {
+fn rejects_uncertified_or_foreign_manifest() {
     let made = make(&state(3, 10));
     let other = Fixture::new(7);
     let cases: [(&str, SnapshotError); 9] = [
@@ -134,7 +134,7 @@ fn a_manifest_that_is_not_certified_for_this_chain_is_refused() {
     }
     let large = made.refused(|m| m.chunks[0].bytes = u32::MAX);
     assert!(matches!(large, SnapshotError::TooLarge { .. }));
-    // A set of the sender's own making, with a certificate that it signs well.
+    // The manifest contains a forged validator set.
     let own = made.refused(|m| m.validators = ValidatorSet(m.validators.0[..3].to_vec()));
     assert!(matches!(own, SnapshotError::UnknownValidators { .. }));
     let old = made.manifest.clone().verify(&made.fixture.context, &made.fixture.set, Height(5)).unwrap_err();
@@ -142,7 +142,7 @@ fn a_manifest_that_is_not_certified_for_this_chain_is_refused() {
 }
 
 #[test]
-fn every_changed_byte_of_a_manifest_is_refused_or_found_out_in_the_end() {
+fn detects_any_modified_manifest_byte() {
     let state = state(4, 6);
     let made = make(&state);
     let bytes = made.manifest.encode();
@@ -151,7 +151,8 @@ fn every_changed_byte_of_a_manifest_is_refused_or_found_out_in_the_end() {
         changed[at] ^= 1;
         let manifest = Manifest::decode(&changed)
             .and_then(|manifest| manifest.verify(&made.fixture.context, &made.fixture.set, Height(4)));
-        // Only the list of chunks is the sender's word, and no chunk fits a changed one.
+        // Only changes to the chunk list pass verification, because the list is not certified. The chunk then fails to
+        // match its modified entry.
         if let Ok(manifest) = manifest {
             let mut assembler = Assembler::new(manifest);
             assert!(assembler.on_chunk(0, &made.chunks[0].bytes).is_err(), "byte {at}");
@@ -160,7 +161,7 @@ fn every_changed_byte_of_a_manifest_is_refused_or_found_out_in_the_end() {
 }
 
 #[test]
-fn chunks_that_are_not_those_of_the_manifest_are_refused() {
+fn rejects_chunks_not_matching_manifest() {
     let made = make(&state(900, 5_000));
     let mut assembler = made.assembler();
     let good = &made.chunks[1].bytes;
@@ -181,7 +182,7 @@ fn chunks_that_are_not_those_of_the_manifest_are_refused() {
     assert!(matches!(incomplete, SnapshotError::Incomplete { .. }));
 }
 
-/// A sender that makes up chunks and lists them in an otherwise certified manifest.
+/// Simulates a malicious sender. The manifest has a valid certificate but lists forged chunks.
 fn forged(made: &Made, lists: &[Vec<Pair>]) -> (Assembler, Vec<Vec<u8>>) {
     let bytes: Vec<Vec<u8>> = lists.iter().map(codec::encode).collect();
     let mut manifest = made.manifest.clone();
@@ -196,7 +197,7 @@ fn forged(made: &Made, lists: &[Vec<Pair>]) -> (Assembler, Vec<Vec<u8>>) {
 }
 
 #[test]
-fn made_up_content_is_refused_by_chunk_or_by_root() {
+fn forged_content_fails_chunk_or_root_check() {
     let made = make(&state(3, 10));
     let pair = |key: u8| (vec![key], vec![0]);
     let cases = [vec![vec![pair(2), pair(1)]], vec![vec![pair(1), pair(1)]], vec![vec![]]];
@@ -216,7 +217,7 @@ fn made_up_content_is_refused_by_chunk_or_by_root() {
 }
 
 #[test]
-fn pairs_out_of_order_or_too_large_make_no_snapshot() {
+fn chunker_rejects_unsorted_or_oversized_pairs() {
     let mut chunker = Chunker::new();
     chunker.push(vec![2], vec![]).unwrap();
     assert_eq!(chunker.push(vec![2], vec![]), Err(SnapshotError::NotSorted { index: 1 }));
@@ -228,7 +229,7 @@ fn pairs_out_of_order_or_too_large_make_no_snapshot() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn any_state_survives_the_way(sizes in proptest::collection::vec(0_usize..400_000, 0..20)) {
+    fn any_state_round_trips(sizes in proptest::collection::vec(0_usize..400_000, 0..20)) {
         let state: BTreeMap<_, _> = sizes.iter().zip(0_u32..).map(|(&size, n)| (n.to_be_bytes().to_vec(), vec![7; size])).collect();
         let made = make(&state);
         let mut assembler = made.assembler();

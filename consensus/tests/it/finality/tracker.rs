@@ -1,4 +1,4 @@
-//! One tracker at a time: what it admits, when it votes, what makes it halt.
+//! Tests of a single chain tracker: input validation, voting and halting.
 
 use mesh30k_consensus::finality::chain::{MAX_AHEAD_MS, MAX_UNFINAL, VOTE_WINDOW};
 use mesh30k_consensus::finality::{
@@ -48,7 +48,7 @@ fn halt(actions: &[ChainAction]) -> HaltReport {
 }
 
 #[test]
-fn the_third_equal_vote_of_four_makes_it_final_and_in_order() {
+fn quorum_finalises_blocks_in_order() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(2);
     let mut tracker = tracker(&fixture);
@@ -57,7 +57,7 @@ fn the_third_equal_vote_of_four_makes_it_final_and_in_order() {
         assert_eq!(votes(&actions), [fixture.vote(1, executed).vote]);
         assert!(tracker.on_signed(NOW, fixture.vote(1, executed)).is_empty());
     }
-    // Height 2 has its quorum first, and waits for height 1.
+    // Height 2 reaches its quorum first and waits for height 1.
     for node in [2, 3] {
         assert_eq!(finals(&tracker.on_vote(NOW, PEER, fixture.vote(node, &chain[1]))), [0_u64; 0]);
     }
@@ -68,7 +68,7 @@ fn the_third_equal_vote_of_four_makes_it_final_and_in_order() {
 }
 
 #[test]
-fn a_vote_waits_while_its_block_lies_ahead_and_later_ones_wait_behind_it() {
+fn future_block_delays_its_vote_and_later_votes() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(3);
     let mut tracker = tracker(&fixture);
@@ -87,7 +87,7 @@ fn a_vote_waits_while_its_block_lies_ahead_and_later_ones_wait_behind_it() {
 }
 
 #[test]
-fn what_does_not_belong_is_dropped_and_counted_by_sender() {
+fn invalid_votes_are_dropped_and_counted_per_sender() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(VOTE_WINDOW + 1);
     let mut tracker = tracker(&fixture);
@@ -113,7 +113,7 @@ fn what_does_not_belong_is_dropped_and_counted_by_sender() {
         assert!(tracker.on_vote(NOW, PEER, vote).is_empty());
         assert_eq!(tracker.refusals().of(PEER, refusal), before + 1, "{refusal}");
     }
-    // None of these took the place of the good vote.
+    // The valid vote is still accepted after the invalid ones.
     tracker.on_vote(NOW, PEER, good);
     assert_eq!(tracker.answer(Height(1)), VoteAnswer::Votes(vec![good]));
     tracker.on_vote(NOW, PEER, good);
@@ -122,11 +122,11 @@ fn what_does_not_belong_is_dropped_and_counted_by_sender() {
     certificate.signatures.pop();
     assert!(tracker.on_certificate(NOW, PEER, certificate).is_empty());
     assert_eq!(tracker.refusals().of(PEER, Refusal::BadCertificate), 1);
-    assert_eq!(tracker.refusals().of(NodeId(3), Refusal::BadSignature), 0, "senders are told apart");
+    assert_eq!(tracker.refusals().of(NodeId(3), Refusal::BadSignature), 0, "refusals are counted per sender");
 }
 
 #[test]
-fn depth_is_bounded_and_gaps_are_refused() {
+fn bounds_unfinal_depth_and_rejects_gaps() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(MAX_UNFINAL as u64 + 1);
     let mut tracker = tracker(&fixture);
@@ -144,7 +144,7 @@ fn depth_is_bounded_and_gaps_are_refused() {
 }
 
 #[test]
-fn lost_votes_are_asked_for_again_with_growing_pauses() {
+fn requests_missing_votes_with_backoff() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut tracker = tracker(&fixture);
@@ -164,7 +164,7 @@ fn lost_votes_are_asked_for_again_with_growing_pauses() {
 }
 
 #[test]
-fn a_validator_that_stopped_voting_follows() {
+fn follows_chain_after_voting_stops() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut tracker = tracker(&fixture);
@@ -174,7 +174,7 @@ fn a_validator_that_stopped_voting_follows() {
 }
 
 #[test]
-fn a_vote_of_the_own_key_from_outside_is_shown() {
+fn reports_own_vote_received_from_network() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut tracker = tracker(&fixture);
@@ -188,7 +188,7 @@ fn a_vote_of_the_own_key_from_outside_is_shown() {
 }
 
 #[test]
-fn two_certificates_for_one_height_halt_for_good() {
+fn conflicting_certificates_halt_permanently() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut other = chain[0].clone();
@@ -211,7 +211,7 @@ fn two_certificates_for_one_height_halt_for_good() {
 }
 
 #[test]
-fn proof_against_as_many_as_can_fork_halts() {
+fn halts_when_offenders_could_fork() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut other = chain[0].clone();
@@ -229,7 +229,7 @@ fn proof_against_as_many_as_can_fork_halts() {
 }
 
 #[test]
-fn a_block_refused_here_and_certified_elsewhere_halts() {
+fn halts_when_rejected_block_is_certified() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut tracker = tracker(&fixture);
@@ -239,7 +239,7 @@ fn a_block_refused_here_and_certified_elsewhere_halts() {
 }
 
 #[test]
-fn a_late_double_vote_is_noticed_after_the_height_is_final() {
+fn detects_double_vote_after_finality() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let mut tracker = tracker(&fixture);
@@ -254,7 +254,7 @@ fn a_late_double_vote_is_noticed_after_the_height_is_final() {
 }
 
 #[test]
-fn a_second_header_of_one_term_is_evidence_but_a_forged_one_is_not() {
+fn second_header_is_evidence_unless_forged() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(1);
     let second = fixture.block(1, fixture.context.genesis, START_MS + 5, 1, 1);
@@ -278,7 +278,7 @@ fn a_second_header_of_one_term_is_evidence_but_a_forged_one_is_not() {
 }
 
 #[test]
-fn false_evidence_is_refused() {
+fn rejects_invalid_evidence() {
     let fixture = Fixture::new(4);
     let chain = fixture.chain(2);
     let (a, b) = (fixture.vote(2, &chain[0]), fixture.vote(2, &chain[1]));

@@ -1,4 +1,4 @@
-//! What a group answers to peers it should not trust, over a network that delivers at once.
+//! Tests of how a group responds to untrusted peers, on a network without delay.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -23,12 +23,16 @@ fn store_id(member: MemberId) -> StoreId {
     StoreId([member as u8; 32])
 }
 
-/// Three members, of whom `wiped` has a disk the others do not know.
+/// Starts three members. The member `wiped` has an unregistered data directory id, as if its disk had been replaced.
 async fn three(wiped: Option<MemberId>) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mutex<Option<Bytes>>>) {
     let (sets, last): (Sets, _) = (Arc::default(), Arc::default());
     let (mut all, mut groups) = (Vec::new(), Vec::new());
     let check: PeerCheck = Arc::new(|member, store| {
-        if *store == store_id(member) { Ok(()) } else { Err(format!("node {member} has a new disk: register it anew")) }
+        if *store == store_id(member) {
+            Ok(())
+        } else {
+            Err(format!("node {member} has a new disk: register it again"))
+        }
     });
     for me in 1..=3 {
         let disk = if wiped == Some(me) { StoreId([99; 32]) } else { store_id(me) };
@@ -58,11 +62,11 @@ async fn leader(groups: &[Group<SimRuntime>]) -> Group<SimRuntime> {
             return leader.clone();
         }
     }
-    panic!("nobody leads");
+    panic!("no leader was elected");
 }
 
 #[test]
-fn a_wiped_disk_counts_for_nothing_under_its_old_name() {
+fn wiped_member_does_not_count_towards_majority() {
     simulate(async {
         let (groups, ..) = three(Some(3)).await;
         let members = BTreeSet::from([1, 2, 3]);
@@ -73,7 +77,7 @@ fn a_wiped_disk_counts_for_nothing_under_its_old_name() {
         let leader = leader(&groups[..2]).await;
         leader.propose(&b"with two of three"[..]).await.unwrap();
         assert!(!groups[2].is_leader());
-        // Without the other honest member there is no majority: the wiped one's consent is not counted.
+        // Without the other intact member there is no majority, because the wiped member's acknowledgement is ignored.
         let other = groups[..2].iter().find(|group| !group.is_leader()).unwrap();
         other.shutdown().await;
         let alone = SimRuntime::timeout(Duration::from_secs(30), leader.propose(&b"alone"[..])).await;
@@ -82,7 +86,7 @@ fn a_wiped_disk_counts_for_nothing_under_its_old_name() {
 }
 
 #[test]
-fn bad_requests_are_refused_with_a_sentence() {
+fn invalid_requests_are_refused_with_reason() {
     simulate(async {
         let (groups, sets, last) = three(None).await;
         groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
@@ -93,11 +97,13 @@ fn bad_requests_are_refused_with_a_sentence() {
             String::from_utf8_lossy(&set.handle(from, group, lane, bytes).await).into_owned()
         };
         let another = MemberId::from(genuine[1]) % 3 + 1;
-        let expected = format!("node {another} speaks as node {}", genuine[1]);
+        let expected = format!("node {another} claims to be node {}", genuine[1]);
         assert!(says(another, GROUP, RaftLane::Vote, &genuine).await.contains(&expected));
-        assert!(says(9, GROUP, RaftLane::Vote, &genuine).await.contains("node 9 has no vote in this group"));
+        assert!(says(9, GROUP, RaftLane::Vote, &genuine).await.contains("node 9 is not a voter in this group"));
         let elsewhere = GroupId::sector(3, 0, 0);
-        assert!(says(1, elsewhere, RaftLane::Vote, &genuine).await.contains("sector-3.e0.g0 does not run here"));
+        assert!(
+            says(1, elsewhere, RaftLane::Vote, &genuine).await.contains("sector-3.e0.g0 is not running on this node")
+        );
         for cut in 0..genuine.len() {
             let from = MemberId::from(genuine[1]);
             let answer = says(from, GROUP, RaftLane::Vote, &genuine[..cut]).await;
@@ -105,7 +111,7 @@ fn bad_requests_are_refused_with_a_sentence() {
         }
         let from = MemberId::from(genuine[1]);
         let longer = [&genuine[..], &[0]].concat();
-        assert!(says(from, GROUP, RaftLane::Vote, &longer).await.contains("1 bytes too many"));
+        assert!(says(from, GROUP, RaftLane::Vote, &longer).await.contains("1 trailing bytes"));
         assert!(says(from, GROUP, RaftLane::Snapshot, &genuine).await.contains("lane"));
         let huge = vec![0; RaftLane::Vote.max_request_bytes() + 1];
         assert!(says(from, GROUP, RaftLane::Vote, &huge).await.contains("the limit on this lane"));
@@ -115,7 +121,7 @@ fn bad_requests_are_refused_with_a_sentence() {
     });
 }
 
-/// An empty append by which `from` says that `leader` leads in `term`, as a program of anybody's would write it.
+/// Builds a raw frame for an empty append from member `from`. The frame claims that `leader` is the leader of `term`.
 fn claim(from: u8, term: u64, leader: u8) -> Vec<u8> {
     let mut frame = vec![1, from];
     frame.extend([from; 32]);
@@ -130,7 +136,7 @@ fn claim(from: u8, term: u64, leader: u8) -> Vec<u8> {
 }
 
 #[test]
-fn nobody_but_a_voter_is_followed_and_only_as_itself() {
+fn ignores_non_voters_and_forged_leader_claims() {
     simulate(async {
         let (groups, sets, _) = three(None).await;
         groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
@@ -140,10 +146,10 @@ fn nobody_but_a_voter_is_followed_and_only_as_itself() {
         let (set, follower) = (sets.lock().unwrap()[at].clone(), groups[at].clone());
         let term = follower.term();
         for (from, term, named, because) in [
-            (node_on_the_ledger, u64::MAX, node_on_the_ledger, "node 5 has no vote in this group"),
-            (node_on_the_ledger, term + 1, voter, "node 5 has no vote in this group"),
-            (voter, term + 1, node_on_the_ledger, "speaks by a vote for node 5"),
-            (voter, u64::MAX, voter, "can't be"),
+            (node_on_the_ledger, u64::MAX, node_on_the_ledger, "node 5 is not a voter in this group"),
+            (node_on_the_ledger, term + 1, voter, "node 5 is not a voter in this group"),
+            (voter, term + 1, node_on_the_ledger, "sent a request with a vote for node 5"),
+            (voter, u64::MAX, voter, "is too high"),
         ] {
             let answer = set.handle(from.into(), GROUP, RaftLane::Vote, &claim(from, term, named)).await;
             let answer = String::from_utf8_lossy(&answer).into_owned();
@@ -151,7 +157,8 @@ fn nobody_but_a_voter_is_followed_and_only_as_itself() {
         }
         SimRuntime::sleep(Duration::from_secs(5)).await;
         assert_eq!((follower.leader(), follower.term()), (Some(leads), term));
-        // What a voter says of itself is taken: the frames above are as they should be.
+        // Control case: a voter that names itself as leader is accepted. This shows that the frames above were
+        // well-formed.
         set.handle(voter.into(), GROUP, RaftLane::Vote, &claim(voter, term + 1, voter)).await;
         SimRuntime::sleep(Duration::from_millis(10)).await;
         assert_eq!(follower.term(), term + 1);
@@ -159,7 +166,7 @@ fn nobody_but_a_voter_is_followed_and_only_as_itself() {
 }
 
 #[test]
-fn proposals_and_starts_are_bounded_and_named() {
+fn invalid_proposals_and_starts_return_specific_errors() {
     simulate(async {
         let (groups, sets, _) = three(None).await;
         let refused = groups[0].initialize(&BTreeSet::from([2, 3])).await;

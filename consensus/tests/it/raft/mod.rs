@@ -1,7 +1,8 @@
-//! Raft groups against openraft's own storage suite and in a seeded simulation.
+//! Raft tests, including openraft's storage suite and seeded simulations.
 #![allow(unreachable_pub)]
 
-mod decay;
+mod backpressure;
+mod corruption;
 mod frames;
 #[cfg(feature = "rocksdb")]
 mod newest_log;
@@ -10,7 +11,6 @@ mod read_only;
 #[cfg(feature = "rocksdb")]
 mod real;
 mod recorder;
-mod room;
 mod sim;
 mod step_down;
 mod suite;

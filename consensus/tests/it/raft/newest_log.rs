@@ -1,4 +1,5 @@
-//! The log that a database wrote to last: without it, or with nothing in it, there is no start; torn behind its last durable write, there is.
+//! Tests of damage to the newest write-ahead log (WAL). Opening the database fails if that WAL is missing or empty. It
+//! succeeds if the WAL is only truncated after the last durable write.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +11,7 @@ use rand::{Rng, RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const NOTE: &str = "NEWEST-LOG";
-const LIVES: usize = 6;
+const RUNS: usize = 6;
 const WRITES: u32 = 40;
 
 fn open(folder: &Path) -> Result<RocksStore, StoreError> {
@@ -31,7 +32,7 @@ fn write(store: &RocksStore, table: Table, key: u32, value: Vec<u8>, is_durable:
 
 fn contents(folder: &Path) -> BTreeMap<PathBuf, u64> {
     let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    // One may go while they are listed.
+    // A file may be deleted during the listing.
     files.filter_map(|path| Some((path.clone(), fs::metadata(path).ok()?.len()))).collect()
 }
 
@@ -39,20 +40,20 @@ fn logs(folder: &Path) -> Vec<PathBuf> {
     contents(folder).into_keys().filter(|path| path.extension().is_some_and(|end| end == "log")).collect()
 }
 
-/// The files as a process leaves them that is killed now.
+/// Copies the database directory to simulate killing the process at this moment.
 fn killed(folder: &Path) -> tempfile::TempDir {
     loop {
         let (copy, before) = (tempfile::tempdir().unwrap(), contents(folder));
         let to = |path: &PathBuf| copy.path().join(path.file_name().unwrap());
         let is_whole = before.keys().all(|path| fs::copy(path, to(path)).is_ok());
-        // Else it was merging files meanwhile.
+        // If the files changed, a compaction was running, so retry.
         if is_whole && contents(folder) == before {
             return copy;
         }
     }
 }
 
-/// Two logs, of which the first is needed as well, and a durable write in the second.
+/// Creates a database with two live WALs and a durable write in the second.
 fn with_two_logs() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).unwrap();
@@ -70,7 +71,7 @@ fn with_two_logs() -> tempfile::TempDir {
 }
 
 #[test]
-fn without_the_log_that_was_written_to_last_nothing_starts_and_nothing_is_changed() {
+fn lost_newest_wal_fails_open_without_modifying_files() {
     let folder = with_two_logs();
     let newest = logs(folder.path()).pop().unwrap();
     let whole = fs::read(&newest).unwrap();
@@ -82,7 +83,7 @@ fn without_the_log_that_was_written_to_last_nothing_starts_and_nothing_is_change
     for (how, lose) in lost {
         lose();
         let before = contents(folder.path());
-        // What the note is for: RocksDB itself misses nothing.
+        // Without the marker file, RocksDB does not notice the loss.
         let unnoticed = killed(folder.path());
         fs::remove_file(unnoticed.path().join(NOTE)).unwrap();
         let older = open(unnoticed.path()).expect(how);
@@ -98,13 +99,14 @@ fn without_the_log_that_was_written_to_last_nothing_starts_and_nothing_is_change
     assert_eq!(store.get(Table::RaftMeta, &0_u32.to_be_bytes()).unwrap(), Some(vec![8]));
 }
 
-/// Each life ends by a kill that tears the log somewhere behind the last durable write, or by a clean stop.
+/// Each run ends with either a clean shutdown or a simulated kill. A kill truncates the WAL at a random point after the
+/// last durable write.
 #[test]
-fn whatever_is_torn_behind_the_last_durable_write_a_start_finds_all_that_was_durable() {
+fn durable_writes_survive_torn_wal_tail() {
     for seed in 0..4 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut folder, mut durable) = (tempfile::tempdir().unwrap(), BTreeMap::new());
-        for life in 0..LIVES {
+        for life in 0..RUNS {
             let store = open(folder.path()).unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
             for ((table, key), value) in &durable {
                 let found = store.get(*table, &u32::to_be_bytes(*key)).unwrap();
@@ -127,7 +129,7 @@ fn whatever_is_torn_behind_the_last_durable_write_a_start_finds_all_that_was_dur
             }
             let left = killed(folder.path());
             let newest_left = logs(left.path()).pop().unwrap();
-            // A later log has nothing durable in it, and may be torn anywhere.
+            // If the WAL has rolled over, the new file contains no durable writes and may be truncated anywhere.
             let at_least = if newest_left.file_name() == newest.file_name() { durable_bytes } else { 0 };
             let torn = fs::OpenOptions::new().write(true).open(&newest_left).unwrap();
             torn.set_len(rng.random_range(at_least..=torn.metadata().unwrap().len())).unwrap();

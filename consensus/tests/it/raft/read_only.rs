@@ -1,4 +1,5 @@
-//! A member without room on its disk promises nothing: no entry, no vote. It comes back by itself.
+//! Tests of read-only mode. A member with a full disk acknowledges no entries and grants no votes. It recovers
+//! automatically once space is freed.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::raft::recorder::Keeps;
 use crate::raft::sim::cluster::{Cluster, Faults};
 
 const STEP: Duration = Duration::from_millis(5);
-/// Many election timeouts.
+/// A duration that spans many election timeouts.
 const LONG: Duration = Duration::from_secs(10);
 
 async fn leader_of(cluster: &Cluster) -> MemberId {
@@ -24,7 +25,7 @@ async fn leader_of(cluster: &Cluster) -> MemberId {
     }
 }
 
-/// Three members; which one leads, and the two others.
+/// Starts three members. Returns the cluster, the leader and the two followers.
 async fn three(seed: u64) -> (Cluster, MemberId, MemberId, MemberId) {
     let cluster = Cluster::start(seed, 3, Faults::PowerCut, Keeps::State { lag: 1 }).await;
     let leader = leader_of(&cluster).await;
@@ -37,7 +38,7 @@ fn each_seed<F: Future<Output = ()>>(act: impl Fn(u64) -> F) {
 }
 
 #[test]
-fn it_acknowledges_nothing_until_there_is_room() {
+fn read_only_member_acknowledges_no_entries() {
     each_seed(|seed| async move {
         let (mut cluster, leader, full, dead) = three(seed).await;
         cluster.crash(dead).await;
@@ -56,7 +57,7 @@ fn it_acknowledges_nothing_until_there_is_room() {
 }
 
 #[test]
-fn it_neither_votes_nor_stands_for_election() {
+fn read_only_member_neither_votes_nor_campaigns() {
     each_seed(|seed| async move {
         let (mut cluster, leader, full, other) = three(seed).await;
         cluster.group(full).unwrap().set_read_only(true);
@@ -66,7 +67,7 @@ fn it_neither_votes_nor_stands_for_election() {
         for member in [full, other] {
             let now = cluster.group(member).unwrap().leadership();
             assert!(now.leader.is_none_or(|known| known == leader) && !now.is_leader, "seed {seed}: {now:?}");
-            assert_eq!(now.term, term, "seed {seed}: nobody was voted for");
+            assert_eq!(now.term, term, "seed {seed}: no election took place");
         }
         cluster.group(full).unwrap().set_read_only(false);
         let next = SimRuntime::timeout(LONG, leader_of(&cluster)).await;
@@ -75,7 +76,7 @@ fn it_neither_votes_nor_stands_for_election() {
 }
 
 #[test]
-fn a_leader_proposes_nothing_and_hands_on_with_its_own_vote() {
+fn read_only_leader_rejects_proposals_but_transfers_leadership() {
     each_seed(|seed| async move {
         let (mut cluster, leader, _, dead) = three(seed).await;
         cluster.crash(dead).await;

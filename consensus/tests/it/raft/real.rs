@@ -1,4 +1,4 @@
-//! The real runtime and the real database: three members in one process, stopped and started again.
+//! Restart test on tokio and RocksDB, with three members in one process.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,10 +19,10 @@ use crate::raft::wire::{Sets, Wire};
 const GROUPS: [GroupId; 2] = [GroupId::global(0, 0), GroupId::sector(1, 0, 0)];
 const ENTRIES: u64 = 200;
 
-/// Members, and the wire between them.
-type Life = (Vec<GroupSet<TokioRuntime>>, Sets<TokioRuntime>);
+/// The members and the network that connects them.
+type Run = (Vec<GroupSet<TokioRuntime>>, Sets<TokioRuntime>);
 
-async fn start(folder: &Path) -> Life {
+async fn start(folder: &Path) -> Run {
     let sets: Sets<TokioRuntime> = Arc::default();
     let mut all = Vec::new();
     for me in 1..=3 {
@@ -34,7 +34,8 @@ async fn start(folder: &Path) -> Life {
     *sets.lock().unwrap() = all.iter().map(|(set, _)| set.clone()).collect();
     for (set, store) in &all {
         for id in GROUPS {
-            // Both groups' applications would share a key; one of them keeps nothing.
+            // Both groups share a database, and their applications would write the same key. Only the first one
+            // therefore persists its state.
             let keeps = if id == GROUPS[0] { Keeps::State { lag: 3 } } else { Keeps::Nothing };
             let app = Recorder::open(store.clone(), keeps, Arc::default());
             let group = set.start(set.preset(id), fixed_voters(1..=3), Box::new(app)).await.unwrap();
@@ -54,7 +55,7 @@ async fn leader(sets: &[GroupSet<TokioRuntime>], id: GroupId) -> (MemberId, Grou
     }
 }
 
-/// Sees one entry ordered. A leader that was deposed has stored nothing, so whoever leads now is asked.
+/// Commits one entry. Retries on the current leader after `NotLeader`, which is safe because the entry was not stored.
 async fn propose(sets: &[GroupSet<TokioRuntime>], id: GroupId, entry: u64) -> u64 {
     loop {
         let (_, group) = leader(sets, id).await;
@@ -71,8 +72,8 @@ async fn propose_all(sets: &[GroupSet<TokioRuntime>], id: GroupId) -> u64 {
     counts.into_iter().max().unwrap()
 }
 
-/// openraft's tasks end a little after the group has, and the lock is free once the last of them let go of the database and it is
-/// closed.
+/// Opens the database, retrying while it is locked. openraft's tasks keep the database open for a short time after the
+/// group stops.
 async fn open(path: &Path) -> RocksStore {
     for _ in 0..1_000 {
         match RocksStore::open(path, abort_on_fatal()) {
@@ -84,7 +85,7 @@ async fn open(path: &Path) -> RocksStore {
 }
 
 #[test]
-fn groups_share_a_database_and_survive_a_restart() {
+fn groups_share_database_and_survive_restart() {
     let folder = tempfile::tempdir().unwrap();
     RaftConfig::<TokioRuntime>::run(async {
         for life in 1..=2 {

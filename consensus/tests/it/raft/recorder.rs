@@ -1,4 +1,5 @@
-//! An application that remembers what it was given, and makes it durable a few entries late, as the ledger does.
+//! A test application that records the entries it applies. Like the ledger, it can persist entries some time after
+//! applying them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -10,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 const KEY: &[u8] = b"recorder";
 
-/// What is durable: a position and all entries up to it.
+/// The durable state: a position and all entries up to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recorded {
     pub position: Option<LogPosition>,
     pub entries: Vec<Vec<u8>>,
 }
 
-/// What every member saw at every index: the one history.
+/// Maps each log index to the entry applied there. All members share this history and must agree with it.
 #[derive(Debug, Default)]
 pub struct History {
     pub seen: BTreeMap<u64, (u64, Option<Vec<u8>>)>,
@@ -33,9 +34,9 @@ impl History {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Keeps {
-    /// The state, this many entries behind what is applied.
+    /// Persists its state, except for the last `lag` applied entries.
     State { lag: usize },
-    /// Nothing: relies on the group's snapshots.
+    /// Persists nothing and relies on the group's snapshots.
     Nothing,
 }
 
@@ -45,11 +46,11 @@ pub struct Recorder {
     durable: Recorded,
     pending: VecDeque<(LogPosition, Option<Vec<u8>>)>,
     history: Arc<Mutex<History>>,
-    /// All entries applied, readable by the test.
+    /// All applied entries, for inspection by the test.
     pub applied: Arc<Mutex<Vec<Vec<u8>>>>,
-    /// The position before the next one.
+    /// The last applied position.
     last: Option<LogPosition>,
-    /// openraft's storage suite applies positions with gaps between them; Raft never does.
+    /// Whether gaps between positions are allowed. openraft's storage suite produces them, but Raft never does.
     gaps: bool,
 }
 
@@ -94,7 +95,7 @@ impl Recorder {
         if self.keeps != Keeps::Nothing {
             let mut batch = WriteBatch::new();
             batch.put(Table::State, KEY, postcard::to_stdvec(&self.durable).unwrap());
-            // A crashed disk answers nobody; the process it belonged to is gone.
+            // Ignore errors. Writes fail only after a simulated crash, when a real process would no longer be running.
             self.kv.write(&batch).ok();
         }
     }

@@ -1,4 +1,5 @@
-//! A leader that is told to stop hands leadership on: nobody waits for an election timeout.
+//! Tests of leadership transfer. After a graceful stop, a new leader takes over without waiting for an election
+//! timeout.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::raft::recorder::Keeps;
 use crate::raft::sim::cluster::{Cluster, Faults};
 use crate::raft::sim::net::now_ms;
 
-/// Well below the 850 ms after which somebody stands for election by itself.
+/// Time limit for a leadership transfer. It is well below the 850 ms after which a follower would start an election.
 const AT_ONCE_MS: u64 = 200;
 const STEP: Duration = Duration::from_millis(1);
 const SEEDS: std::ops::Range<u64> = 1..9;
@@ -25,7 +26,7 @@ async fn group_of(seed: u64, members: u64) -> (Cluster, MemberId) {
     (cluster, leader)
 }
 
-/// Waits until somebody other than `not` leads and has everything its predecessors left.
+/// Waits until a member other than `not` is leader and has applied all entries of earlier terms.
 async fn wait_for_leader(cluster: &Cluster, not: MemberId) -> MemberId {
     loop {
         let groups = cluster.all.iter().filter_map(|member| Some((*member, cluster.group(*member)?)));
@@ -37,7 +38,7 @@ async fn wait_for_leader(cluster: &Cluster, not: MemberId) -> MemberId {
     }
 }
 
-/// Stops the leader; how long until another one can order entries, ms.
+/// Stops the leader and returns the time until a new leader is ready, in ms.
 async fn gap_ms(cluster: &mut Cluster, leader: MemberId) -> u64 {
     let from = now_ms();
     cluster.stop(leader).await;
@@ -49,7 +50,7 @@ async fn gap_ms(cluster: &mut Cluster, leader: MemberId) -> u64 {
 }
 
 #[test]
-fn another_leads_at_once_when_the_leader_stops() {
+fn graceful_stop_transfers_leadership_quickly() {
     for seed in SEEDS {
         for members in [3, 4] {
             let gap = SimRuntime::with_seed(seed).block_on(async {
@@ -61,15 +62,16 @@ fn another_leads_at_once_when_the_leader_stops() {
     }
 }
 
-/// With one of five dead, the three that stay are just enough; none of them is passed over for the dead one.
+/// One of five voters is down. When the leader stops, the remaining three form a bare majority, and the transfer must
+/// target one of them.
 #[test]
-fn a_dead_voter_is_not_the_one_asked() {
+fn transfer_skips_dead_voter() {
     for seed in SEEDS {
         let gap = SimRuntime::with_seed(seed).block_on(async {
             let (mut cluster, leader) = group_of(seed, 5).await;
             let dead = cluster.all.iter().copied().find(|member| *member != leader).unwrap();
             cluster.crash(dead).await;
-            // Longer than it takes to notice.
+            // Wait until the leader has noticed the crash.
             SimRuntime::sleep(Duration::from_secs(2)).await;
             gap_ms(&mut cluster, leader).await
         });
@@ -77,13 +79,13 @@ fn a_dead_voter_is_not_the_one_asked() {
     }
 }
 
-/// A voter that died a moment ago looks alive: when it does not take over, the next one is asked.
+/// A voter that has just crashed still looks responsive. When it does not take over, the next voter is tried.
 #[test]
-fn a_voter_that_just_died_costs_one_question() {
+fn transfer_retries_after_target_crashes() {
     for seed in SEEDS {
         let gap = SimRuntime::with_seed(seed).block_on(async {
             let (mut cluster, leader) = group_of(seed, 5).await;
-            // The first by name is asked first, for all are equally far.
+            // All logs are equally long, so the voter with the lowest id is tried first.
             let dead = cluster.all.iter().copied().find(|member| *member != leader).unwrap();
             cluster.crash(dead).await;
             gap_ms(&mut cluster, leader).await
@@ -93,7 +95,7 @@ fn a_voter_that_just_died_costs_one_question() {
 }
 
 #[test]
-fn with_nobody_left_it_stops_after_the_bound() {
+fn stop_is_bounded_without_live_voters() {
     for (seed, wait_ms) in [(1, 0), (2, 0), (3, 5_000)] {
         let took = SimRuntime::with_seed(seed).block_on(async {
             let (mut cluster, leader) = group_of(seed, 4).await;
@@ -107,14 +109,14 @@ fn with_nobody_left_it_stops_after_the_bound() {
         });
         let bound = STEP_DOWN_MAX.as_millis() as u64 + 10;
         assert!(took <= bound, "seed {seed}: {took} ms");
-        // Whom nobody has answered for long, it does not even ask.
+        // The leader does not attempt a transfer to voters that are known to be unresponsive.
         assert!(wait_ms == 0 || took <= 10, "seed {seed}: {took} ms");
     }
 }
 
-/// By the median, for now and then a vote is split.
+/// The test checks the median failover time, because split votes occasionally delay an election.
 #[test]
-fn a_revoked_lease_deposes_no_living_leader_and_a_dead_one_sooner() {
+fn lease_revocation_speeds_failover_without_deposing_live_leader() {
     let gap_ms = async |seed| {
         let (mut cluster, leader) = group_of(seed, 3).await;
         let term = cluster.group(leader).unwrap().term();

@@ -1,4 +1,4 @@
-//! openraft's own storage suite, on the twin and on RocksDB.
+//! Runs openraft's storage test suite on the in-memory store and on RocksDB.
 
 use std::sync::{Arc, Mutex};
 
@@ -20,9 +20,9 @@ fn build<RT: AsyncRuntime>(kv: Arc<dyn KvStore>, keeps: Keeps) -> (LogStore<RT>,
     (LogStore::new(Arc::new(log)), StateMachine::open(kv, GROUP, Box::new(app)).unwrap())
 }
 
-struct OnTwin(Keeps);
+struct OnMemory(Keeps);
 
-impl<RT: AsyncRuntime> StoreBuilder<RaftConfig<RT>, LogStore<RT>, StateMachine<RT>> for OnTwin {
+impl<RT: AsyncRuntime> StoreBuilder<RaftConfig<RT>, LogStore<RT>, StateMachine<RT>> for OnMemory {
     async fn build(&self) -> Result<((), LogStore<RT>, StateMachine<RT>), StorageError<RaftConfig<RT>>> {
         let (log, machine) = build(Arc::new(MemDisk::new(FlushMode::Immediate).open()), self.0);
         Ok(((), log, machine))
@@ -30,9 +30,9 @@ impl<RT: AsyncRuntime> StoreBuilder<RaftConfig<RT>, LogStore<RT>, StateMachine<R
 }
 
 #[test]
-fn twin_passes_openrafts_suite() {
+fn memory_store_passes_openraft_suite() {
     for keeps in [Keeps::State { lag: 0 }, Keeps::Nothing] {
-        RaftConfig::<TokioRuntime>::run(Suite::<RaftConfig<TokioRuntime>, _, _, _, _>::test_all(OnTwin(keeps)))
+        RaftConfig::<TokioRuntime>::run(Suite::<RaftConfig<TokioRuntime>, _, _, _, _>::test_all(OnMemory(keeps)))
             .unwrap();
     }
 }
@@ -62,12 +62,12 @@ mod rocks {
     }
 
     #[test]
-    fn rocksdb_passes_openrafts_suite() {
+    fn rocksdb_passes_openraft_suite() {
         RaftConfig::<TokioRuntime>::run(Suite::<RaftConfig<TokioRuntime>, _, _, _, _>::test_all(OnRocks)).unwrap();
     }
 
     #[test]
-    fn a_database_is_locked_survives_and_scans() {
+    fn database_locks_persists_and_scans() {
         let folder = tempfile::tempdir().unwrap();
         let store = RocksStore::open(folder.path(), abort_on_fatal()).unwrap();
         let second = RocksStore::open(folder.path(), abort_on_fatal()).map(|_| ());
@@ -98,9 +98,9 @@ mod rocks {
         assert!(store.memory_bytes() < 32 << 20);
     }
 
-    /// RocksDB writes the options it runs with into its folder; the cache is seen by what stays in it.
+    /// Memtable sizes are read from RocksDB's options file. The cache size is inferred from memory usage.
     #[test]
-    fn a_database_takes_the_memory_it_is_given() {
+    fn database_respects_memory_budget() {
         let cached_bytes = |block_cache_bytes: usize, memtable_bytes: usize| {
             let folder = tempfile::tempdir().unwrap();
             let memory = RocksMemory { block_cache_bytes, memtable_bytes };
@@ -112,7 +112,7 @@ mod rocks {
             assert!(options.contains(&format!("\n  write_buffer_size={memtable_bytes}\n")), "{options}");
             assert!(options.contains(&format!("\n  db_write_buffer_size={}\n", 3 * memtable_bytes)), "{options}");
             for i in 0..4_000_u32 {
-                // Not compressible: the size on disk is what the cache has to hold.
+                // Use incompressible values, so that the on-disk size equals the cached size.
                 let value: Vec<u8> = (0..32_u32).flat_map(|j| blake(i * 32 + j)).collect();
                 let mut batch = WriteBatch::new();
                 batch.put(Table::State, i.to_be_bytes().to_vec(), value);
@@ -136,22 +136,22 @@ mod rocks {
         *blake3::hash(&seed.to_be_bytes()).as_bytes()
     }
 
-    /// Of the threads of this process whose names begin so: how far each stands back.
+    /// Returns the nice value of each thread in this process whose name starts with `name`.
     #[cfg(target_os = "linux")]
     fn niceness(name: &str) -> Vec<i32> {
         let threads = std::fs::read_dir("/proc/self/task").unwrap().map(|thread| thread.unwrap().path().join("stat"));
         let stats = threads.filter_map(|path| std::fs::read_to_string(path).ok());
         let own = stats.filter(|stat| stat.split_once('(').unwrap().1.starts_with(name));
-        // The seventeenth field after the name, which may hold spaces.
+        // The nice value is the 17th field after the name, which may contain spaces.
         own.map(|stat| stat.rsplit_once(") ").unwrap().1.split(' ').nth(16).unwrap().parse().unwrap()).collect()
     }
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn what_writes_buffers_out_stands_back_for_everything_else() {
+    fn background_threads_run_at_lower_priority() {
         let folder = tempfile::tempdir().unwrap();
         let store = RocksStore::open(folder.path(), abort_on_fatal()).unwrap();
-        // A thread has its name once it runs: one that has synced something does.
+        // A thread sets its name only after it starts. Wait for one sync to ensure that the flusher thread has started.
         let (tx, rx) = sync_channel(1);
         store.flush(Box::new(move |synced| tx.send(synced).unwrap()));
         rx.recv().unwrap().unwrap();
@@ -161,7 +161,7 @@ mod rocks {
     }
 
     #[test]
-    fn damaged_files_are_called_corrupt() {
+    fn damaged_files_are_reported_as_corrupt() {
         let folder = tempfile::tempdir().unwrap();
         drop(RocksStore::open(folder.path(), abort_on_fatal()).unwrap());
         std::fs::write(folder.path().join("CURRENT"), b"nonsense").unwrap();
@@ -169,7 +169,7 @@ mod rocks {
         assert!(matches!(refused, Err(StoreError::Corrupt { .. })), "{refused:?}");
     }
 
-    /// The files whose names begin or end so.
+    /// Returns the files whose names start or end with `name`.
     fn files(folder: &Path, name: &str) -> Vec<PathBuf> {
         let all = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
         let fits = |path: &PathBuf| {
@@ -185,7 +185,7 @@ mod rocks {
     }
 
     #[test]
-    fn without_any_one_of_its_files_a_database_does_not_start_and_with_it_again_it_does() {
+    fn open_fails_until_missing_file_is_restored() {
         let (folder, aside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let memory = RocksMemory { block_cache_bytes: 256 << 10, memtable_bytes: 64 << 10 };
         let open = || RocksStore::open_with(folder.path(), memory, abort_on_fatal());

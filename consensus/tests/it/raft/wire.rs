@@ -1,4 +1,4 @@
-//! A network that delivers at once, on any runtime.
+//! A zero-latency transport that works on any runtime.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,10 +10,12 @@ use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use openraft::type_config::AsyncRuntime;
 
-/// The members by number, from 1. Sets and wires hold each other: a test that restarts members clears this.
+/// The members' group sets in id order, starting at id 1. The sets and their transports form a reference cycle, so a
+/// test that restarts members must clear this list.
 pub type Sets<RT> = Arc<Mutex<Vec<GroupSet<RT>>>>;
 
-/// Delivers to the set of that number, and keeps the last request for the test to play with.
+/// Delivers requests directly to the target's group set. It saves the last request, so that a test can modify and
+/// replay it.
 pub struct Wire<RT: AsyncRuntime> {
     pub sets: Sets<RT>,
     pub me: MemberId,

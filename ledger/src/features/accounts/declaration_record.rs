@@ -1,55 +1,36 @@
-//! What accounts say of themselves that others have to attest before it counts.
+//! Declarations: an account's claims about itself. They take effect only after attestation.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 
 use crate::state::keyspace::key;
-use crate::types::{AccountId, Hash, Region, TimeMs};
+pub use crate::types::Declaration;
+use crate::types::{AccountId, Hash, TimeMs};
 
-/// What may be declared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Declaration {
-    /// Where the account is; decides on discounts, premiums and priority.
-    Region(Region),
-    /// On-site or contracted renewable share of the energy of the account's node, parts per million.
-    RenewablePpm(u32),
-}
-
-/// A declaration that waits for attestations.
+/// A declaration awaiting attestations.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DeclarationRecord {
-    /// What is said.
+    /// The declared value.
     pub what: Declaration,
-    /// Hash of the document that shows it: a bill, a contract, a certificate.
+    /// Hash of the supporting document, such as a bill, contract or certificate.
     pub evidence: Hash,
-    /// When it was said.
+    /// Block time of the declaration.
     pub declared_at: TimeMs,
-    /// Reviewers and oracles who looked at it and found it true.
+    /// Reviewers and oracles that have attested it.
     pub attested_by: Vec<AccountId>,
 }
 
 impl DeclarationRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cG";
 
-    /// One for each sort of thing that may be declared.
+    /// Returns the storage key. An account has one record per kind of declaration.
     pub(crate) fn key(account: &AccountId, like: &Declaration) -> Vec<u8> {
         let sort = match like {
             Declaration::Region(_) => 0,
             Declaration::RenewablePpm(_) => 1,
         };
         key(Self::PREFIX, &[&account.0, &[sort]])
-    }
-}
-
-impl fmt::Display for Declaration {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Region(region) => write!(f, "region {region}"),
-            Self::RenewablePpm(ppm) => write!(f, "renewable share of {ppm} ppm"),
-        }
     }
 }

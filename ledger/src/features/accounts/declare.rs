@@ -1,36 +1,39 @@
-//! Saying where one is, or how much of a node's energy is renewable; and attesting what others say.
+//! Operations to declare a region or a renewable share, and to attest other accounts' declarations.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Declaration, DeclarationRecord};
-use crate::features::governance::Office;
+use crate::features::governance::ElectedRole;
 use crate::features::topology::{NodeRecord, index};
 use crate::parameters::Parameter;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Missing, Rejection, SelfAction, within};
 use crate::types::{AccountId, Hash, NodeId};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Says something of the account itself, or of its node. A region counts for nothing, and a renewable share for what it was, until it
-/// is attested; a lower share counts at once, for nobody gains by it.
+/// Declares the account's region or its node's share of renewable energy.
+///
+/// A region has no effect until it is attested. A higher renewable share also needs attestation, and the previous share
+/// applies until then. A lower share applies immediately, because it gives no advantage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Declare {
     pub what: Declaration,
-    /// Hash of the document that shows it.
+    /// Hash of the supporting document.
     pub evidence: Hash,
 }
 
-/// A reviewer's or an oracle's word that what somebody declared is true. The `credit_reviewers`-th brings it in force.
+/// Attests a declaration. The sender must be a reviewer or oracle. The `credit_reviewers` parameter sets how many
+/// attestations a declaration needs to take effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Attest {
-    /// Who declared it; not the account itself.
+    /// The declaring account. Must not be the sender.
     pub account: AccountId,
-    /// What; exactly what stands declared.
+    /// The value to attest. Must match the pending declaration exactly.
     pub what: Declaration,
 }
 
-/// An account said something of itself.
+/// An account made a declaration.
 #[derive(
     Debug,
     Clone,
@@ -44,15 +47,15 @@ pub struct Attest {
     Deserialize,
     JsonSchema,
 )]
-#[error("{what} {}", if *in_force { format!("of {account} is in force") } else { format!("declared of {account}, to be attested") })]
+#[error("{what} {}", if *in_force { format!("of {account} is in effect") } else { format!("declared by {account}, awaiting attestation") })]
 pub struct Declared {
     pub account: AccountId,
     pub what: Declaration,
-    /// Whether it counts already.
+    /// Whether the declaration took effect immediately.
     pub in_force: bool,
 }
 
-/// What an account said of itself was attested.
+/// A declaration was attested.
 #[derive(
     Debug,
     Clone,
@@ -68,41 +71,41 @@ pub struct Declared {
 )]
 #[error(
     "{what} of {account} attested {}",
-    if *in_force { "and in force".into() } else { format!("by {attestations} so far") }
+    if *in_force { "and in effect".into() } else { format!("by {attestations} so far") }
 )]
 pub struct Attested {
     pub account: AccountId,
     pub what: Declaration,
-    /// By so many.
+    /// Number of attestations so far.
     pub attestations: u64,
-    /// Whether it counts now.
+    /// Whether the declaration is now in effect.
     pub in_force: bool,
 }
 
 impl Declare {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Declared, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Declared, ExecError> {
         let key = DeclarationRecord::key(&call.account, &self.what);
         let in_force = match self.what {
             Declaration::Region(region) => {
                 let account = working.account_mut(&call.account)?;
                 if account.attested_region() == Some(region) {
-                    return Err(Rejection::AlreadyDone(format!("region {region} was attested")).into());
+                    return Err(Rejection::AlreadyDone(Done::RegionAttested(region)).into());
                 }
                 (account.region, account.region_attested) = (Some(region), false);
                 false
             }
             Declaration::RenewablePpm(ppm) => {
-                within("renewable share (ppm)", u64::from(ppm), 0, 1_000_000)?;
+                within(Field::RenewableShare, u64::from(ppm), 0, 1_000_000)?;
                 let node = own_node(working, &call.account)?;
                 if ppm == node.renewable_ppm {
-                    return Err(Rejection::AlreadyDone(format!("a renewable share of {ppm} ppm is in force")).into());
+                    return Err(Rejection::AlreadyDone(Done::RenewableShareSet(ppm)).into());
                 }
                 ppm < node.renewable_ppm
             }
         };
         if in_force {
             working.remove(key);
-            bring_in_force(working, &call.account, self.what)?;
+            apply_declaration(working, &call.account, self.what)?;
         } else {
             let (what, evidence, declared_at) = (self.what, self.evidence, working.now);
             working.write(key, &DeclarationRecord { what, evidence, declared_at, attested_by: Vec::new() });
@@ -112,27 +115,26 @@ impl Declare {
 }
 
 impl Attest {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Attested, Stop> {
-        if !working.holds(Office::Oracle, &call.account)? {
-            working.must_hold(Office::Reviewer, &call.account)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Attested, ExecError> {
+        if !working.holds(ElectedRole::Oracle, &call.account)? {
+            working.must_hold(ElectedRole::Reviewer, &call.account)?;
         }
         if self.account == call.account {
-            return Err(Rejection::SelfReference("attested account".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::AttestDeclaration).into());
         }
         let key = DeclarationRecord::key(&self.account, &self.what);
-        let unknown =
-            || Rejection::Unknown { what: format!("declared {} of", self.what), id: self.account.to_string() };
+        let unknown = Rejection::Unknown(Missing::Declaration { account: self.account, what: self.what });
         let record: Option<DeclarationRecord> = working.read(&key)?;
-        let mut record = record.filter(|record| record.what == self.what).ok_or_else(unknown)?;
+        let mut record = record.filter(|record| record.what == self.what).ok_or(unknown)?;
         if record.attested_by.contains(&call.account) {
-            return Err(Rejection::AlreadyDone("this account attested it".into()).into());
+            return Err(Rejection::AlreadyDone(Done::DeclarationAttested).into());
         }
         record.attested_by.push(call.account);
         let attestations = record.attested_by.len() as u64;
         let in_force = attestations >= working.parameter(Parameter::CreditReviewers);
         if in_force {
             working.remove(key);
-            bring_in_force(working, &self.account, self.what)?;
+            apply_declaration(working, &self.account, self.what)?;
         } else {
             working.write(key, &record);
         }
@@ -140,12 +142,12 @@ impl Attest {
     }
 }
 
-fn own_node(working: &Working<'_>, account: &AccountId) -> Result<NodeRecord, Stop> {
+fn own_node(working: &WorkingState<'_>, account: &AccountId) -> Result<NodeRecord, ExecError> {
     let node: Option<NodeId> = working.read(&index::node_of_account(account))?;
     Ok(working.must_read(&NodeRecord::key(node.ok_or(Rejection::NodeMissing(*account))?))?)
 }
 
-fn bring_in_force(working: &mut Working<'_>, account: &AccountId, what: Declaration) -> Result<(), Stop> {
+fn apply_declaration(working: &mut WorkingState<'_>, account: &AccountId, what: Declaration) -> Result<(), ExecError> {
     match what {
         Declaration::Region(region) => {
             let account = working.account_mut(account)?;

@@ -1,4 +1,4 @@
-//! Accounts: what they say of themselves, and the keys that sign for them.
+//! Account declarations and key rotation.
 
 mod declaration_record;
 pub(crate) mod declare;

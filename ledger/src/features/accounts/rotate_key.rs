@@ -1,4 +1,4 @@
-//! New keys for old ones: of an account, of a host, of an agent. What carries the keys keeps its name; old keys keep no power.
+//! Key rotation for accounts, hosts and agents. The id stays the same, and the old keys stop being valid.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,27 +7,27 @@ use serde::{Deserialize, Serialize};
 use crate::features::topology::{AgentRecord, NodeRecord, index};
 use crate::key_policy::{KeyPolicy, MAX_KEYS};
 use crate::keys::PublicKey;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Owned, Rejection, within};
 use crate::types::{AccountId, AgentId, NodeId};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Replaces keys from the next transaction on. Always signed by the account's present keys.
+/// Replaces keys, effective from the next transaction. Must be signed by the account's current keys.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RotateKey {
-    /// Who signs for the account from now on; its identifier stays that of its first policy.
+    /// The account's new key policy. The account id does not change.
     Account(KeyPolicy),
-    /// What signs host batches and receipts of the account's node.
+    /// A new host key for the account's node. It signs heartbeat batches and receipts.
     Host(PublicKey),
-    /// What signs receipts of an agent of the account's node.
+    /// A new receipt-signing key for an agent on the account's node.
     Agent {
         agent: AgentId,
-        /// Its new key.
+        /// The agent's new key.
         key: PublicKey,
     },
 }
 
-/// Other keys sign for an account.
+/// An account's keys were rotated.
 #[derive(
     Debug,
     Clone,
@@ -41,16 +41,16 @@ pub enum RotateKey {
     Deserialize,
     JsonSchema,
 )]
-#[error("{threshold} of {keys} new keys sign for {account} from now on")]
+#[error("keys of {account} rotated; {threshold} of {keys} must sign")]
 pub struct AccountKeysRotated {
     pub account: AccountId,
-    /// So many of them together.
+    /// Number of signatures required.
     pub threshold: u8,
-    /// How many there are.
+    /// Number of keys in the policy.
     pub keys: u8,
 }
 
-/// A host signs with another key.
+/// A host key was rotated.
 #[derive(
     Debug,
     Clone,
@@ -64,13 +64,13 @@ pub struct AccountKeysRotated {
     Deserialize,
     JsonSchema,
 )]
-#[error("node {node} signs with {key} from now on")]
+#[error("host key of node {node} rotated to {key}")]
 pub struct HostKeyRotated {
     pub node: NodeId,
     pub key: PublicKey,
 }
 
-/// An agent signs with another key.
+/// An agent key was rotated.
 #[derive(
     Debug,
     Clone,
@@ -84,13 +84,13 @@ pub struct HostKeyRotated {
     Deserialize,
     JsonSchema,
 )]
-#[error("agent {agent} signs with {key} from now on")]
+#[error("key of agent {agent} rotated to {key}")]
 pub struct AgentKeyRotated {
     pub agent: AgentId,
     pub key: PublicKey,
 }
 
-/// One of the three.
+/// The effect of a key rotation.
 pub(crate) enum KeysRotated {
     Account(AccountKeysRotated),
     Host(HostKeyRotated),
@@ -98,7 +98,7 @@ pub(crate) enum KeysRotated {
 }
 
 impl RotateKey {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<KeysRotated, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<KeysRotated, ExecError> {
         match self {
             Self::Account(policy) => rotate_account(working, call, policy).map(KeysRotated::Account),
             Self::Host(key) => rotate_host(working, call, *key).map(KeysRotated::Host),
@@ -107,9 +107,13 @@ impl RotateKey {
     }
 }
 
-fn rotate_account(working: &mut Working<'_>, call: &Call<'_>, policy: &KeyPolicy) -> Result<AccountKeysRotated, Stop> {
-    within("keys", policy.keys.len() as u64, 1, MAX_KEYS as u64)?;
-    within("threshold", u64::from(policy.threshold), 1, policy.keys.len() as u64)?;
+fn rotate_account(
+    working: &mut WorkingState<'_>,
+    call: &Call<'_>,
+    policy: &KeyPolicy,
+) -> Result<AccountKeysRotated, ExecError> {
+    within(Field::Keys, policy.keys.len() as u64, 1, MAX_KEYS as u64)?;
+    within(Field::Threshold, u64::from(policy.threshold), 1, policy.keys.len() as u64)?;
     for key in &policy.keys {
         check_key(key)?;
     }
@@ -128,7 +132,7 @@ fn rotate_account(working: &mut Working<'_>, call: &Call<'_>, policy: &KeyPolicy
     })
 }
 
-fn rotate_host(working: &mut Working<'_>, call: &Call<'_>, key: PublicKey) -> Result<HostKeyRotated, Stop> {
+fn rotate_host(working: &mut WorkingState<'_>, call: &Call<'_>, key: PublicKey) -> Result<HostKeyRotated, ExecError> {
     check_key(&key)?;
     let owned: Option<NodeId> = working.read(&index::node_of_account(&call.account))?;
     let id = owned.ok_or(Rejection::NodeMissing(call.account))?;
@@ -142,16 +146,16 @@ fn rotate_host(working: &mut Working<'_>, call: &Call<'_>, key: PublicKey) -> Re
 }
 
 fn rotate_agent(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     call: &Call<'_>,
     id: AgentId,
     key: PublicKey,
-) -> Result<AgentKeyRotated, Stop> {
+) -> Result<AgentKeyRotated, ExecError> {
     check_key(&key)?;
     let mut agent: AgentRecord = working.read(&AgentRecord::key(id))?.ok_or(Rejection::UnknownAgent(id))?;
     let node: NodeRecord = working.must_read(&NodeRecord::key(agent.node))?;
     if node.account != call.account {
-        return Err(Rejection::NotOwner { what: "the agent".into(), owner: node.account }.into());
+        return Err(Rejection::NotOwner { what: Owned::Agent, owner: node.account }.into());
     }
     if agent.key == key {
         return Err(in_force());
@@ -161,11 +165,11 @@ fn rotate_agent(
     Ok(AgentKeyRotated { agent: id, key })
 }
 
-/// Whether somebody could sign with it at all: a typing error here locks its owner out for good.
+/// Rejects an invalid public key, because a typo here would lock the owner out permanently.
 fn check_key(key: &PublicKey) -> Result<(), Rejection> {
     if key.is_valid() { Ok(()) } else { Err(Rejection::BadKey(*key)) }
 }
 
-fn in_force() -> Stop {
-    Rejection::AlreadyDone("these keys are in force".into()).into()
+fn in_force() -> ExecError {
+    Rejection::AlreadyDone(Done::KeysInUse).into()
 }

@@ -7,9 +7,9 @@ use crate::features::reputation;
 use crate::parameters::Parameter;
 use crate::state::StateError;
 use crate::types::{AccountId, EscrowId};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-impl Working<'_> {
+impl WorkingState<'_> {
     /// How far this account's predictions are trusted now.
     pub(crate) fn confidence_ppm(&self, id: &AccountId) -> Result<u32, StateError> {
         let record: Option<CalibrationRecord> = self.read(&CalibrationRecord::key(id))?;
@@ -20,11 +20,11 @@ impl Working<'_> {
 /// An order is paid and closed: sets what its winner expected against what its receipt states. An order has one part, so one receipt is
 /// all there is. One that was ever disputed teaches nothing: a panel rules on the pay, not on the footprint.
 pub(crate) fn served(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &EscrowId,
     worker: &AccountId,
     report: &TaskReport,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let record: Option<AuctionRecord> = working.read(&AuctionRecord::key(id))?;
     let Some(won) = record.and_then(|record| record.won) else { return Ok(()) };
     let claim: Option<ClaimRecord> = working.read(&ClaimRecord::key(id, report.part))?;
@@ -37,14 +37,14 @@ pub(crate) fn served(
     working.write(key, &CalibrationRecord::with(before.as_ref(), agreement, working.now, *id));
     match reputation::predicted(agreement) {
         0 => Ok(()),
-        by => working.judge(worker, by, id),
+        by => working.adjust_reputation(worker, by, id),
     }
 }
 
-/// An escrow's deadline has come and nothing of it was paid: if an auction filled it and its winner showed no receipt, that costs the
-/// winner reputation. Not where it could not have helped it: when the order was too short to do the work and claim it against a
-/// silent requester, or a freeze stands.
-pub(crate) fn unserved(working: &mut Working<'_>, id: &EscrowId) -> Result<(), Stop> {
+/// Lowers an auction winner's reputation if the escrow expired unpaid and the winner showed no receipt. No penalty
+/// applies if a freeze is active, or if the deadline was too short to do the work and claim payment from an
+/// unresponsive requester.
+pub(crate) fn unserved(working: &mut WorkingState<'_>, id: &EscrowId) -> Result<(), ExecError> {
     let Some(record): Option<AuctionRecord> = working.read(&AuctionRecord::key(id))? else { return Ok(()) };
     let Some(winner) = record.winner else { return Ok(()) };
     // As long for the work as a requester has to look at it.
@@ -57,10 +57,11 @@ pub(crate) fn unserved(working: &mut Working<'_>, id: &EscrowId) -> Result<(), S
     if had_ms < needed_ms || claimed || a_freeze_stands(working)? {
         return Ok(());
     }
-    working.judge(&winner, reputation::UNSERVED, id)
+    working.adjust_reputation(&winner, reputation::UNSERVED, id)
 }
 
-/// Whose agents a freeze of a part of the mesh holds is not asked: while one stands, silence counts for nothing.
-fn a_freeze_stands(working: &Working<'_>) -> Result<bool, Stop> {
+/// Returns whether any freeze is active. It does not check which agents are frozen: any freeze excuses a missing
+/// receipt.
+fn a_freeze_stands(working: &WorkingState<'_>) -> Result<bool, ExecError> {
     Ok(!working.scan(FreezeRecord::PREFIX, 1)?.is_empty())
 }

@@ -1,4 +1,4 @@
-//! How well somebody's bids said what its work would emit.
+//! Calibration: how accurately a bidder predicted the carbon emissions of its work.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,29 +8,31 @@ use crate::features::reputation::half_lives::HalfLives;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, TimeMs};
 
-/// Whoever always predicts exactly.
+/// Confidence in a bidder whose predictions are always exact.
 pub const CONFIDENCE_MAX_PPM: u32 = 1_000_000;
-/// Where everybody begins, and what is drifted back to: as if always wrong by a factor of two.
+/// Initial confidence, to which every record decays. Equivalent to always being wrong by a factor of two.
 pub const CONFIDENCE_START_PPM: u32 = 500_000;
-/// Whoever is always wrong by a factor of ten or more; less would exclude for good.
+/// Confidence in a bidder that is always wrong by a factor of ten or more. A lower floor would exclude it permanently.
 pub const CONFIDENCE_MIN_PPM: u32 = 100_000;
-/// Each prediction weighs one in so many, what was before the rest.
+/// EWMA smoothing: a new prediction has weight `1 / MEMORY`.
 const MEMORY: u64 = 8;
-/// Both figures are taken as so many micrograms more: the energy of a hundredth of a second of a processor core tells nobody apart.
+/// Micrograms added to both the predicted and the reported value, so that tiny differences (about 10 ms of CPU time)
+/// barely affect the result.
 const GRAIN_UG: u128 = 10;
 
-/// One account's.
+/// The accuracy of one account's carbon predictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CalibrationRecord {
-    /// The mean of [`agreement_ppm`], the latest weighing most; within its bounds, as of `updated_at`.
+    /// Exponentially weighted moving average of [`agreement_ppm`], clamped to the confidence bounds, as of
+    /// `updated_at`.
     pub confidence_ppm: u32,
-    /// When it last changed.
+    /// Time of the last update.
     pub updated_at: TimeMs,
-    /// Which order changed it last.
+    /// The order that caused the last update.
     pub because: EscrowId,
-    /// Predictions that were counted.
+    /// Number of predictions counted.
     pub predictions: u64,
-    /// Since when nothing of it has been forgotten.
+    /// The time from which decay is measured.
     pub ages_from: TimeMs,
 }
 
@@ -60,7 +62,8 @@ impl CalibrationRecord {
         HalfLives::between(self.ages_from, now).drift(self.confidence_ppm, CONFIDENCE_START_PPM)
     }
 
-    /// With one more prediction; of somebody without a record, from the start.
+    /// Returns the record updated with one more prediction. An account without a record starts at the initial
+    /// confidence.
     #[must_use]
     pub fn with(before: Option<&Self>, agreement_ppm: u32, now: TimeMs, because: EscrowId) -> Self {
         let (confidence, since) =

@@ -12,55 +12,55 @@ use crate::features::reputation;
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Missing, Owned, Rejection, SelfAction, within};
 use crate::types::{AccountId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// Bids of one auction, at most.
 pub const MAX_BIDS: usize = 64;
 /// Either phase lasts at least a second.
 pub const MIN_PHASE_MS: u64 = 1_000;
 
-/// Asks for bids on a task. Named by this transaction's id, as is the escrow that follows.
+/// Opens a sealed-bid auction for a task. The auction and the resulting escrow take this transaction's id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OpenAuction {
-    /// Names the task among its opener's; receipts repeat it.
+    /// Task id, chosen by the opener. Receipts must match it.
     pub task: Hash,
-    /// Hash of the wasm module that runs.
+    /// Hash of the wasm module to run.
     pub module: Hash,
-    /// The most that is paid; higher bids are not fit.
+    /// Maximum price. Higher bids are rejected.
     pub max_price: Uftns,
-    /// Held for the carbon charge, the premium and the royalty, as for every escrow.
+    /// Reserve for the carbon charge, premium and royalty, as in any escrow.
     pub reserve: Uftns,
-    /// Sealed bids are taken until then, at least [`MIN_PHASE_MS`] from now.
+    /// End of the bidding phase, at least [`MIN_PHASE_MS`] from now.
     pub commit_until: TimeMs,
-    /// They are opened until then, at least [`MIN_PHASE_MS`] later.
+    /// End of the reveal phase, at least [`MIN_PHASE_MS`] after the bidding phase.
     pub reveal_until: TimeMs,
-    /// When the escrow closes; later than that, at most a year from now.
+    /// Deadline of the escrow: after the reveal phase, and at most a year from now.
     pub release_deadline: TimeMs,
 }
 
-/// Bids without saying what: only the hash. Answers with a bond, which is lost when the bid is not opened.
+/// Places a sealed bid by submitting its hash. The bidder posts a bond, which is forfeited if the bid is not revealed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SealBid {
     pub auction: Hash,
-    /// See [`sealed_bid`].
+    /// The hash that commits to the bid; see [`sealed_bid`].
     pub sealed: Hash,
 }
 
-/// Opens one's bid.
+/// Reveals the sender's sealed bid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OpenBid {
     pub auction: Hash,
-    /// For the whole task; more than nothing.
+    /// Price for the whole task. Must be positive.
     pub price: Uftns,
-    /// The footprint the bidder expects, micrograms.
+    /// The bidder's predicted carbon footprint, in micrograms.
     pub carbon_ug: u64,
-    /// As sealed.
+    /// The salt used to seal the bid.
     pub salt: Hash,
 }
 
-/// The hash a bid is sealed with; it names auction and bidder, so that nobody can copy it.
+/// Returns the hash that commits to a bid. It covers the auction and the bidder, so another bidder cannot copy it.
 #[must_use]
 pub fn sealed_bid(auction: &Hash, bidder: &AccountId, price: Uftns, carbon_ug: u64, salt: &Hash) -> Hash {
     let parts: [&[u8]; 5] = [&auction.0, &bidder.0, &price.0.to_le_bytes(), &carbon_ug.to_le_bytes(), &salt.0];
@@ -84,11 +84,11 @@ pub fn sealed_bid(auction: &Hash, bidder: &AccountId, price: Uftns, carbon_ug: u
 #[error("auction {auction} opened, {locked} set aside")]
 pub struct AuctionOpened {
     pub auction: Hash,
-    /// What was set aside.
+    /// The amount locked.
     pub locked: Uftns,
 }
 
-/// A bid was sealed.
+/// A sealed bid was placed.
 #[derive(
     Debug,
     Clone,
@@ -105,11 +105,11 @@ pub struct AuctionOpened {
 #[error("bid on auction {auction} sealed with a bond of {bond}")]
 pub struct BidSealed {
     pub auction: Hash,
-    /// What the bidder answers with.
+    /// The bond that the bidder posted.
     pub bond: Uftns,
 }
 
-/// A bid was opened.
+/// A bid was revealed.
 #[derive(
     Debug,
     Clone,
@@ -126,12 +126,12 @@ pub struct BidSealed {
 #[error("bid of {price} on auction {auction} opened")]
 pub struct BidOpened {
     pub auction: Hash,
-    /// What was bid.
+    /// The bid price.
     pub price: Uftns,
 }
 
 impl OpenAuction {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<AuctionOpened, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<AuctionOpened, ExecError> {
         if self.max_price.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
@@ -174,24 +174,24 @@ impl OpenAuction {
     }
 }
 
-fn auction(working: &Working<'_>, id: &Hash) -> Result<AuctionRecord, Stop> {
-    let unknown = || Rejection::Unknown { what: "auction".into(), id: id.to_string() };
-    Ok(working.read(&AuctionRecord::key(id))?.ok_or_else(unknown)?)
+fn auction(working: &WorkingState<'_>, id: &Hash) -> Result<AuctionRecord, ExecError> {
+    let unknown = Rejection::Unknown(Missing::Auction(*id));
+    Ok(working.read(&AuctionRecord::key(id))?.ok_or(unknown)?)
 }
 
 impl SealBid {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<BidSealed, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<BidSealed, ExecError> {
         let mut record = auction(working, &self.auction)?;
         if record.opener == call.account {
-            return Err(Rejection::SelfReference("opener of the auction".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::Bid).into());
         }
         if working.now > record.commit_until {
             return Err(Rejection::DeadlinePassed { deadline: record.commit_until, time: working.now }.into());
         }
         if record.bids.contains_key(&call.account) {
-            return Err(Rejection::AlreadyDone("this account bid".into()).into());
+            return Err(Rejection::AlreadyDone(Done::BidPlaced).into());
         }
-        within("bids", (record.bids.len() as u64).saturating_add(1), 1, MAX_BIDS as u64)?;
+        within(Field::Bids, (record.bids.len() as u64).saturating_add(1), 1, MAX_BIDS as u64)?;
         working.lock(&call.account, record.bid_bond)?;
         record.bids.insert(call.account, BidRecord { sealed: self.sealed, opened: None });
         let bond = record.bid_bond;
@@ -201,7 +201,7 @@ impl SealBid {
 }
 
 impl OpenBid {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<BidOpened, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<BidOpened, ExecError> {
         if self.price.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
@@ -213,18 +213,18 @@ impl OpenBid {
         if record.closed || time > ends {
             return Err(Rejection::DeadlinePassed { deadline: ends, time }.into());
         }
-        within("price (uFTNS)", self.price.0, 1, record.max_price.0)?;
+        within(Field::Price, self.price.0, 1, record.max_price.0)?;
         // What it expects to emit could not be paid for.
         record.terms.must_cover(self.price, record.reserve, self.carbon_ug)?;
-        let unknown = || Rejection::Unknown { what: "bid of".into(), id: call.account.to_string() };
-        let bid = record.bids.get_mut(&call.account).ok_or_else(unknown)?;
+        let unknown = Rejection::Unknown(Missing::Bid(call.account));
+        let bid = record.bids.get_mut(&call.account).ok_or(unknown)?;
         if bid.opened.is_some() {
-            return Err(Rejection::AlreadyDone("this bid was opened".into()).into());
+            return Err(Rejection::AlreadyDone(Done::BidRevealed).into());
         }
         let expected = bid.sealed;
         let found = sealed_bid(&self.auction, &call.account, self.price, self.carbon_ug, &self.salt);
         if found != expected {
-            return Err(Rejection::ReceiptMismatch { field: "bid".into(), found, expected }.into());
+            return Err(Rejection::BidMismatch { found, expected }.into());
         }
         bid.opened = Some(OpenedBid { price: self.price, carbon_ug: self.carbon_ug });
         working.write(AuctionRecord::key(&self.auction), &record);
@@ -232,10 +232,10 @@ impl OpenBid {
     }
 }
 
-/// Price x carbon factor / (reputation x confidence), in millionths of a uFTNS: the factor is 1 + carbon at its price / price,
-/// reputation counts in thousandths, the confidence in its bidder's predictions in millionths. Lower is better; a reputation or
-/// confidence of nothing counts as 1. Whoever is better in one and equal in the rest has the lower score: the scale is fine enough that
-/// rounding hides no difference.
+/// Returns a bid's score in millionths of a uFTNS: price x carbon factor / (reputation x confidence). Lower is better.
+/// The carbon factor is 1 + carbon cost / price. Reputation is in thousandths and confidence in millionths; a value of
+/// zero counts as 1. The scale is fine enough that a bid that is better in one input and equal in the others always
+/// scores lower.
 #[must_use]
 pub fn bid_score(bid: &OpenedBid, reputation: u32, confidence_ppm: u32, carbon_price: u64) -> u128 {
     let carbon = u128::from(bid.carbon_ug).saturating_mul(u128::from(carbon_price));
@@ -244,9 +244,10 @@ pub fn bid_score(bid: &OpenedBid, reputation: u32, confidence_ppm: u32, carbon_p
     cost.saturating_mul(1_000_000_000).checked_div(trust).unwrap_or(u128::MAX)
 }
 
-/// Ends an auction: bonds of opened bids come back, those of others go to the treasury; the winner's price becomes an escrow of
-/// one part, the rest goes back to the opener. A freeze does not stop it: nobody gains by the wait.
-pub(crate) fn close(working: &mut Working<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Closes an auction. Bonds of revealed bids are refunded, and the other bonds go to the treasury. The winning price
+/// moves to a single-part escrow, and the rest is refunded to the opener. A freeze does not delay this, because waiting
+/// benefits no party.
+pub(crate) fn close(working: &mut WorkingState<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
     let mut record = auction(working, id)?;
     // Bidders knew this one; what was voted since does not reorder them.
     let carbon_price = record.terms.carbon_price;
@@ -254,7 +255,7 @@ pub(crate) fn close(working: &mut Working<'_>, id: &Hash, events: &mut Vec<DueEv
     for (bidder, bid) in std::mem::take(&mut record.bids) {
         let Some(opened) = bid.opened else {
             forfeit(working, record.bid_bond)?;
-            working.judge(&bidder, reputation::UNOPENED, id)?;
+            working.adjust_reputation(&bidder, reputation::UNOPENED, id)?;
             continue;
         };
         working.unlock(&bidder, record.bid_bond)?;
@@ -282,7 +283,7 @@ pub(crate) fn close(working: &mut Working<'_>, id: &Hash, events: &mut Vec<DueEv
 }
 
 /// The escrow of the winner's part; its money is locked already.
-fn order(working: &mut Working<'_>, id: &EscrowId, record: &AuctionRecord, price: Uftns, locked: Uftns) {
+fn order(working: &mut WorkingState<'_>, id: &EscrowId, record: &AuctionRecord, price: Uftns, locked: Uftns) {
     let escrow = Escrow {
         opener: record.opener,
         task: record.task,
@@ -303,7 +304,7 @@ fn order(working: &mut Working<'_>, id: &EscrowId, record: &AuctionRecord, price
     working.schedule(record.release_deadline, &Due::EscrowDeadline(*id));
 }
 
-fn forfeit(working: &mut Working<'_>, amount: Uftns) -> Result<(), Stop> {
+fn forfeit(working: &mut WorkingState<'_>, amount: Uftns) -> Result<(), ExecError> {
     working.uncount_locked(amount)?;
     let totals = &mut working.globals_mut().totals;
     totals.treasury = totals.treasury.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
@@ -311,10 +312,10 @@ fn forfeit(working: &mut Working<'_>, amount: Uftns) -> Result<(), Stop> {
 }
 
 /// Whether this account may be paid from an escrow: one that an auction filled pays its winner alone.
-pub(crate) fn check_winner(working: &Working<'_>, escrow: &EscrowId, host: &AccountId) -> Result<(), Stop> {
+pub(crate) fn check_winner(working: &WorkingState<'_>, escrow: &EscrowId, host: &AccountId) -> Result<(), ExecError> {
     let record: Option<AuctionRecord> = working.read(&AuctionRecord::key(escrow))?;
     match record.and_then(|record| record.winner) {
-        Some(owner) if owner != *host => Err(Rejection::NotOwner { what: "the order".into(), owner }.into()),
+        Some(owner) if owner != *host => Err(Rejection::NotOwner { what: Owned::Order, owner }.into()),
         _ => Ok(()),
     }
 }

@@ -9,34 +9,34 @@ use crate::features::pricing::ChargeTerms;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
 
-/// A task looking for its worker. Becomes an escrow of the same name when somebody wins it.
+/// A sealed-bid auction for a task. If a bid wins, the ledger creates an escrow with the same id.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AuctionRecord {
-    /// Who asks and pays.
+    /// The account that requests and pays for the task.
     pub opener: AccountId,
     pub task: Hash,
     pub module: Hash,
-    /// The most that is paid; set aside until the end.
+    /// Maximum price, locked until the auction closes.
     pub max_price: Uftns,
-    /// Held for carbon and premium.
+    /// Reserve for the carbon charge and premium.
     pub reserve: Uftns,
-    /// What these are counted with.
+    /// The rates used to compute the carbon charge and premium.
     pub terms: ChargeTerms,
-    /// Sealed bids are taken until then.
+    /// End of the bidding phase.
     pub commit_until: TimeMs,
-    /// They are opened until then.
+    /// End of the reveal phase.
     pub reveal_until: TimeMs,
-    /// When the escrow that follows closes.
+    /// Deadline of the resulting escrow.
     pub release_deadline: TimeMs,
-    /// Bids by bidder; empty once it is over.
+    /// Bids by bidder. Empty after the auction closes.
     pub bids: BTreeMap<AccountId, BidRecord>,
-    /// Held of each bidder until the end.
+    /// The bond locked from each bidder until the auction closes.
     pub bid_bond: Uftns,
-    /// Whether it is over.
+    /// Whether the auction has closed.
     pub closed: bool,
-    /// Who works for it; nothing while it runs and when nobody's bid was fit.
+    /// The winning bidder. Absent while the auction is open, or if it had no valid bid.
     pub winner: Option<AccountId>,
-    /// What that bid was: its price is the order's, its footprint is what the receipt is set against.
+    /// The winning bid. It sets the order's price, and its predicted footprint is compared with the receipt.
     pub won: Option<OpenedBid>,
 }
 
@@ -49,21 +49,21 @@ impl AuctionRecord {
     }
 }
 
-/// One bid.
+/// A bid in an auction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct BidRecord {
-    /// Hash of what is bid and a salt.
+    /// Salted hash of the bid.
     pub sealed: Hash,
-    /// What was bid, once opened.
+    /// The bid's values, once revealed.
     pub opened: Option<OpenedBid>,
 }
 
-/// What was bid.
+/// The values of a revealed bid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OpenedBid {
-    /// For the whole task.
+    /// Price for the whole task.
     pub price: Uftns,
-    /// The footprint the bidder expects, micrograms.
+    /// The bidder's predicted carbon footprint, in micrograms.
     pub carbon_ug: u64,
 }
 

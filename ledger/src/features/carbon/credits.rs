@@ -1,50 +1,50 @@
-//! Carbon credits: issued for attested savings, moved, retired for good.
+//! Carbon credits: issuance for attested savings, transfer and permanent retirement.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{CreditRecord, CreditTotals, SavingRecord};
-use crate::features::governance::Office;
+use crate::features::governance::ElectedRole;
 use crate::parameters::Parameter;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Missing, Rejection, SelfAction, within};
 use crate::types::{AccountId, CarbonMass, Hash};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// One claim is for at most a thousand tonnes.
+/// Maximum saving per claim, in micrograms: 1,000 tonnes.
 pub const MAX_SAVING_UG: u64 = 1_000_000_000_000_000;
 
-/// Claims a saving against a registered baseline. Reviewers attest it before anything is issued.
+/// Claims a carbon saving against a registered baseline. Credits are issued only after reviewers attest it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimSaving {
-    /// Names the receipt and its baseline; used once on the whole ledger.
+    /// Hash identifying the receipt and its baseline. Each hash can be claimed only once.
     pub evidence: Hash,
-    /// What it would have been, micrograms of CO2e; more than `actual_ug` by at most [`MAX_SAVING_UG`].
+    /// Baseline emissions in micrograms of CO2e. Must exceed `actual_ug`, by at most [`MAX_SAVING_UG`].
     pub baseline_ug: u64,
-    /// What it was.
+    /// Actual emissions in micrograms of CO2e.
     pub actual_ug: u64,
 }
 
-/// A reviewer's word that a claimed saving is real. The last one needed issues the credits.
+/// Attests a claimed saving. The sender must be a reviewer. Credits are issued once the claim has enough attestations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AttestSaving {
-    /// Of the claim.
+    /// Evidence hash of the claim.
     pub evidence: Hash,
 }
 
-/// Gives credits to another account.
+/// Transfers carbon credits to another account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TransferCredits {
-    /// Who receives; not the account itself.
+    /// The recipient. Must not be the sender.
     pub to: AccountId,
-    /// Micrograms, more than nothing.
+    /// Amount in micrograms. Must be positive.
     pub amount_ug: u64,
 }
 
-/// Retires credits: nobody can use them again.
+/// Retires carbon credits permanently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RetireCredits {
-    /// Micrograms, more than nothing.
+    /// Amount in micrograms. Must be positive.
     pub amount_ug: u64,
 }
 
@@ -62,7 +62,7 @@ pub struct RetireCredits {
     Deserialize,
     JsonSchema,
 )]
-#[error("saving of {} claimed by {evidence}", CarbonMass(*saved_ug))]
+#[error("saving of {} claimed with evidence {evidence}", CarbonMass(*saved_ug))]
 pub struct SavingClaimed {
     pub evidence: Hash,
     pub saved_ug: u64,
@@ -88,13 +88,13 @@ pub struct SavingClaimed {
 )]
 pub struct SavingAttested {
     pub evidence: Hash,
-    /// Reviewers so far.
+    /// Number of attestations so far.
     pub attestations: u64,
-    /// Micrograms of credits issued by this; nothing before the last word.
+    /// Credits issued, in micrograms. Zero until the claim has enough attestations.
     pub issued_ug: u64,
 }
 
-/// Credits moved.
+/// Credits were transferred.
 #[derive(
     Debug,
     Clone,
@@ -108,7 +108,7 @@ pub struct SavingAttested {
     Deserialize,
     JsonSchema,
 )]
-#[error("{} of credits given to {to}", CarbonMass(*amount_ug))]
+#[error("{} of credits transferred to {to}", CarbonMass(*amount_ug))]
 pub struct CreditsTransferred {
     pub to: AccountId,
     pub amount_ug: u64,
@@ -130,19 +130,19 @@ pub struct CreditsTransferred {
 )]
 #[error("{} of credits retired, {} by this account so far", CarbonMass(*amount_ug), CarbonMass(*retired_ug))]
 pub struct CreditsRetired {
-    /// Micrograms by this.
+    /// Micrograms retired by this transaction.
     pub amount_ug: u64,
-    /// By this account so far.
+    /// Total micrograms retired by this account.
     pub retired_ug: u64,
 }
 
 impl ClaimSaving {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<SavingClaimed, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<SavingClaimed, ExecError> {
         let saved = self.baseline_ug.saturating_sub(self.actual_ug);
-        within("saving (ug)", saved, 1, MAX_SAVING_UG)?;
+        within(Field::Saving, saved, 1, MAX_SAVING_UG)?;
         let key = SavingRecord::key(&self.evidence);
         if working.get(&key)?.is_some() {
-            return Err(Rejection::AlreadyDone("this evidence was claimed".into()).into());
+            return Err(Rejection::AlreadyDone(Done::EvidenceClaimed).into());
         }
         let record = SavingRecord {
             account: call.account,
@@ -158,19 +158,19 @@ impl ClaimSaving {
 }
 
 impl AttestSaving {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<SavingAttested, Stop> {
-        working.must_hold(Office::Reviewer, &call.account)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<SavingAttested, ExecError> {
+        working.must_hold(ElectedRole::Reviewer, &call.account)?;
         let key = SavingRecord::key(&self.evidence);
-        let unknown = || Rejection::Unknown { what: "claimed saving".into(), id: self.evidence.to_string() };
-        let mut record: SavingRecord = working.read(&key)?.ok_or_else(unknown)?;
+        let unknown = Rejection::Unknown(Missing::Saving(self.evidence));
+        let mut record: SavingRecord = working.read(&key)?.ok_or(unknown)?;
         if record.account == call.account {
-            return Err(Rejection::SelfReference("attested claim".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::AttestClaim).into());
         }
         if record.issued_at.is_some() {
-            return Err(Rejection::AlreadyDone("this saving was credited".into()).into());
+            return Err(Rejection::AlreadyDone(Done::SavingCredited).into());
         }
         if record.attested_by.contains(&call.account) {
-            return Err(Rejection::AlreadyDone("this reviewer attested the saving".into()).into());
+            return Err(Rejection::AlreadyDone(Done::SavingAttested).into());
         }
         record.attested_by.push(call.account);
         let attestations = record.attested_by.len() as u64;
@@ -186,10 +186,14 @@ impl AttestSaving {
 }
 
 impl TransferCredits {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<CreditsTransferred, Stop> {
-        within("amount (ug)", self.amount_ug, 1, u64::MAX)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<CreditsTransferred, ExecError> {
+        within(Field::Credits, self.amount_ug, 1, u64::MAX)?;
         if self.to == call.account {
-            return Err(Rejection::SelfReference("receiver".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::Send).into());
         }
         let mut from = own(working, &call.account, self.amount_ug)?;
         from.held_ug = from.held_ug.saturating_sub(self.amount_ug);
@@ -202,8 +206,8 @@ impl TransferCredits {
 }
 
 impl RetireCredits {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<CreditsRetired, Stop> {
-        within("amount (ug)", self.amount_ug, 1, u64::MAX)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<CreditsRetired, ExecError> {
+        within(Field::Credits, self.amount_ug, 1, u64::MAX)?;
         let mut record = own(working, &call.account, self.amount_ug)?;
         record.held_ug = record.held_ug.saturating_sub(self.amount_ug);
         record.retired_ug = record.retired_ug.checked_add(self.amount_ug).ok_or(Rejection::AmountOverflow)?;
@@ -217,7 +221,7 @@ impl RetireCredits {
     }
 }
 
-fn own(working: &Working<'_>, id: &AccountId, needed_ug: u64) -> Result<CreditRecord, Stop> {
+fn own(working: &WorkingState<'_>, id: &AccountId, needed_ug: u64) -> Result<CreditRecord, ExecError> {
     let record: CreditRecord = working.read(&CreditRecord::key(id))?.unwrap_or_default();
     if record.held_ug < needed_ug {
         return Err(Rejection::CreditsShort { needed_ug, held_ug: record.held_ug }.into());
@@ -225,12 +229,12 @@ fn own(working: &Working<'_>, id: &AccountId, needed_ug: u64) -> Result<CreditRe
     Ok(record)
 }
 
-fn totals(working: &Working<'_>) -> Result<CreditTotals, Stop> {
+fn totals(working: &WorkingState<'_>) -> Result<CreditTotals, ExecError> {
     Ok(working.read(CreditTotals::KEY)?.unwrap_or_default())
 }
 
-/// Makes credits: only for an attested saving or an import by vote.
-pub(crate) fn issue(working: &mut Working<'_>, to: &AccountId, amount_ug: u64) -> Result<(), Stop> {
+/// Issues credits. Called only for an attested saving or an import approved by vote.
+pub(crate) fn issue(working: &mut WorkingState<'_>, to: &AccountId, amount_ug: u64) -> Result<(), ExecError> {
     let mut totals = totals(working)?;
     totals.issued_ug = totals.issued_ug.checked_add(amount_ug).ok_or(Rejection::AmountOverflow)?;
     totals.held_ug = totals.held_ug.checked_add(amount_ug).ok_or(Rejection::AmountOverflow)?;

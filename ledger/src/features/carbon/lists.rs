@@ -1,4 +1,4 @@
-//! What there is under the carbon keys.
+//! Queries that list carbon records.
 
 use super::CreditRecord;
 use crate::features::carbon::IntensityRecord;
@@ -6,31 +6,31 @@ use crate::features::emergency::EmergencyRecord;
 use crate::state::{StateError, StateRead, decode_record};
 use crate::types::{AccountId, Region};
 
-/// Regions there can be: two letters each.
+/// Number of possible two-letter region codes.
 const REGIONS_MAX: usize = 26 * 26;
 
-/// Every region oracles ever reported on.
+/// Returns all regions with at least one past oracle report.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn reported_regions(state: &dyn StateRead) -> Result<Vec<Region>, StateError> {
     let entries = state.scan(IntensityRecord::PREFIX, &[], REGIONS_MAX)?;
     entries.iter().map(|(key, _)| region(key)).collect()
 }
 
-/// Every region an emergency was ever signalled for, with what is signalled.
+/// Returns each region's emergency record, which holds the guardians' signals.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn emergencies(state: &dyn StateRead) -> Result<Vec<(Region, EmergencyRecord)>, StateError> {
     let entries = state.scan(EmergencyRecord::PREFIX, &[], REGIONS_MAX)?;
     entries.iter().map(|(key, value)| Ok((region(key)?, decode_record(key, value)?))).collect()
 }
 
-/// Up to `limit` accounts that hold or retired credits, in order of account.
+/// Returns up to `limit` accounts that hold or have retired credits, ordered by account id.
 ///
 /// # Errors
-/// State that cannot be read.
+/// Fails if the state cannot be read.
 pub fn credit_accounts(state: &dyn StateRead, limit: usize) -> Result<Vec<(AccountId, CreditRecord)>, StateError> {
     let entries = state.scan(CreditRecord::PREFIX, &[], limit)?;
     let named = |key: &[u8]| key.get(2..).and_then(|id| id.try_into().ok()).map(AccountId);
@@ -46,5 +46,5 @@ fn region(key: &[u8]) -> Result<Region, StateError> {
 }
 
 fn corrupt(key: &[u8], what: &str) -> StateError {
-    StateError::Corrupt { key: hex::encode(key), reason: format!("it names no {what}") }
+    StateError::Corrupt { key: hex::encode(key), reason: format!("the key contains no valid {what}") }
 }

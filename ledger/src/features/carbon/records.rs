@@ -1,4 +1,4 @@
-//! Carbon on the ledger: reported intensities, savings, credits.
+//! Carbon records: reported intensities, savings and credits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,23 +8,24 @@ use std::collections::BTreeMap;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, Region, TimeMs};
 
-/// A region's grid intensity by the word of oracles.
+/// A region's grid carbon intensity as reported by oracles.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct IntensityRecord {
-    /// In force, milligrams of CO2e a kilowatt-hour.
+    /// Current intensity in milligrams of CO2e per kilowatt-hour.
     pub mg_per_kwh: u64,
-    /// When reports last came to a median; shows how stale it is. Nothing until the first.
+    /// Time of the last median computation, or `None` if there has been none. Used to detect stale values.
     pub updated_at: Option<TimeMs>,
-    /// What it was when the running window began: one window moves it by a bounded step.
+    /// Intensity at the start of the current one-hour window. Changes within the window are limited relative to this
+    /// value.
     pub window_mg_per_kwh: u64,
-    /// When that was.
+    /// Start of the current one-hour window.
     pub window_since: TimeMs,
-    /// The last word of each oracle.
-    pub reports: BTreeMap<AccountId, IntensityWord>,
+    /// Maps each oracle to its latest report.
+    pub reports: BTreeMap<AccountId, OracleReport>,
 }
 
 impl IntensityRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"ci";
 
     pub(crate) fn key(region: Region) -> Vec<u8> {
@@ -33,17 +34,17 @@ impl IntensityRecord {
 }
 
 impl IntensityRecord {
-    /// Whether reports came to a median lately enough to count before the table.
+    /// Returns whether the median is recent enough to override the genesis table.
     #[must_use]
     pub fn is_fresh(&self, now: TimeMs, fresh_ms: u64) -> bool {
         self.updated_at.is_some_and(|at| now.since_ms(at) <= fresh_ms)
     }
 }
 
-/// One oracle's word.
+/// One oracle's intensity report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
-pub struct IntensityWord {
-    /// What it said.
+pub struct OracleReport {
+    /// Reported intensity in milligrams of CO2e per kilowatt-hour.
     pub mg_per_kwh: u64,
     pub at: TimeMs,
 }
@@ -51,14 +52,14 @@ pub struct IntensityWord {
 /// Credits of one account, in micrograms of CO2e.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct CreditRecord {
-    /// Free to move.
+    /// Credits available to transfer or retire.
     pub held_ug: u64,
-    /// Retired for good.
+    /// Credits permanently retired.
     pub retired_ug: u64,
 }
 
 impl CreditRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cc";
 
     pub(crate) fn key(account: &AccountId) -> Vec<u8> {
@@ -66,43 +67,43 @@ impl CreditRecord {
     }
 }
 
-/// All credits. Issued = held + retired.
+/// Credit totals over all accounts. Invariant: issued = held + retired.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct CreditTotals {
-    /// Ever.
+    /// Total ever issued, in micrograms.
     pub issued_ug: u64,
-    /// In all accounts.
+    /// Total held by accounts, in micrograms.
     pub held_ug: u64,
-    /// For good.
+    /// Total retired, in micrograms.
     pub retired_ug: u64,
 }
 
 impl CreditTotals {
-    /// There is one.
+    /// Key of this singleton record.
     pub(crate) const KEY: &'static [u8] = b"ct";
 }
 
-/// A saving somebody claims; its evidence counts once, whatever becomes of it.
+/// A claimed carbon saving. Its evidence cannot be reused, even if the claim is never attested.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SavingRecord {
-    /// Who claims.
+    /// The claimant.
     pub account: AccountId,
-    /// Names the receipt and the registered baseline it is set against.
+    /// Hash that identifies the receipt and its registered baseline.
     pub evidence: Hash,
-    /// What it would have been, micrograms.
+    /// Baseline emissions in micrograms.
     pub baseline_ug: u64,
-    /// What it was.
+    /// Actual emissions in micrograms.
     pub actual_ug: u64,
     /// Reviewers who attested, in order.
     pub attested_by: Vec<AccountId>,
-    /// When enough had, and its credits were issued.
+    /// Time at which the credits were issued, or `None` until enough reviewers have attested.
     pub issued_at: Option<TimeMs>,
 }
 
 impl SavingRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"ce";
 
     pub(crate) fn key(evidence: &Hash) -> Vec<u8> {
@@ -111,7 +112,7 @@ impl SavingRecord {
 }
 
 impl CreditTotals {
-    /// Whether every credit is somewhere.
+    /// Returns whether issued credits equal held plus retired credits.
     #[must_use]
     pub const fn is_conserved(&self) -> bool {
         matches!(self.held_ug.checked_add(self.retired_ug), Some(sum) if sum == self.issued_ug)

@@ -1,18 +1,22 @@
-//! The duty of workers whose energy is not renewable enough: they retire carbon credits for the missing share of a period's footprint.
-//! What they did not retire is taken out of what they earn next, at the carbon price, and only as far as there are credits they could
-//! have had: nobody goes unpaid for want of something nobody sells.
+//! The obligation to retire carbon credits.
+//!
+//! A worker whose renewable share is below the target must retire credits each period. The amount is its carbon
+//! footprint times the gap between its share and the target. If it retires too few, the value of the missing credits,
+//! at the carbon price, is withheld from its next payouts. Withholding is capped by the credit supply, so a worker is
+//! not penalised when no credits are available.
 
 use super::{CreditRecord, CreditTotals, RetirementRecord};
 use crate::features::escrow::TaskReport;
 use crate::parameters::Parameter;
 use crate::types::{AccountId, TimeMs, Uftns};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
 const PPM: u128 = 1_000_000;
 /// Micrograms in a gram.
 const UG_PER_G: u128 = 1_000_000;
 
-/// The share of a footprint that is to be retired: what the renewable share lacks of the target, rounded up.
+/// Returns the credits that a worker must retire for a footprint, in micrograms, rounded up. This is the footprint
+/// times the gap between the worker's renewable share and the target.
 #[must_use]
 pub fn missing_ug(carbon_ug: u64, renewable_ppm: u32, target_ppm: u64) -> u64 {
     let missing_ppm = u128::from(target_ppm.saturating_sub(u64::from(renewable_ppm)));
@@ -21,13 +25,14 @@ pub fn missing_ug(carbon_ug: u64, renewable_ppm: u32, target_ppm: u64) -> u64 {
 }
 
 impl RetirementRecord {
-    /// The period that `now` lies in, counted from 1970; `period_ms` is the parameter in force.
+    /// Returns the index of the period containing `now`, counted from 1970. `period_ms` is the current parameter value.
     #[must_use]
     pub fn period_of(now: TimeMs, period_ms: u64) -> u64 {
         now.0.checked_div(period_ms).unwrap_or(0)
     }
 
-    /// Brought to a period: what accrued in one that ended is due, and retired credits that were not counted yet are set against it.
+    /// Advances the record to `period`. Obligations from earlier periods become due. Newly retired credits are deducted
+    /// from the amount due.
     #[must_use]
     pub fn at(mut self, period: u64, retired_ug: u64) -> Self {
         if self.period != period {
@@ -40,8 +45,8 @@ impl RetirementRecord {
         self
     }
 
-    /// Takes the price of what is due out of a payout: as much of it as the payout pays in full, at most the supply there is, rounded
-    /// up.
+    /// Returns the amount to withhold from a payout in place of overdue credits, rounded up. Marks those credits as
+    /// settled. The amount is limited by the payout and by the credit supply.
     #[must_use]
     pub fn charge(&mut self, payout: Uftns, uftns_per_g: u64, supply_ug: u64) -> Uftns {
         let price = u128::from(uftns_per_g);
@@ -55,13 +60,14 @@ impl RetirementRecord {
     }
 }
 
-/// Settles what a worker owes before it is paid for a part, and counts the part: gives what is withheld from the payout.
+/// Withholds the value of a worker's overdue credits from its payout, then adds the retirement obligation for this task
+/// part. Returns the amount withheld.
 pub(crate) fn withhold(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     worker: &AccountId,
     report: &TaskReport,
     payout: Uftns,
-) -> Result<Uftns, Stop> {
+) -> Result<Uftns, ExecError> {
     let key = RetirementRecord::key(worker);
     let before: Option<RetirementRecord> = working.read(&key)?;
     let period = RetirementRecord::period_of(working.now, working.parameter(Parameter::RetirementPeriodMs));
@@ -72,7 +78,7 @@ pub(crate) fn withhold(
     let target_ppm = working.parameter(Parameter::RetirementTargetPpm);
     let owed_ug = missing_ug(report.carbon_ug, report.renewable_ppm, target_ppm);
     record.accrued_ug = record.accrued_ug.saturating_add(owed_ug);
-    // Whoever is renewable enough owes nothing and has no record.
+    // A worker that meets the renewable target owes nothing and needs no record.
     if before.is_some() || owed_ug > 0 {
         working.write(key, &record);
     }

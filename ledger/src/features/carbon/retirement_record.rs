@@ -1,4 +1,4 @@
-//! What a worker owes in retired credits.
+//! A worker's obligation to retire credits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,25 +7,25 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::AccountId;
 
-/// One worker's duty to retire credits, in micrograms of CO2e.
+/// One worker's obligation to retire credits, in micrograms of CO2e.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct RetirementRecord {
-    /// The period it was last brought to: block time / `retirement_period_ms`.
+    /// Period of the last update: block time / `retirement_period_ms`.
     pub period: u64,
-    /// The missing shares of the footprints of parts paid in that period; due when it is over.
+    /// Obligation accrued during `period`. It becomes due when that period ends.
     pub accrued_ug: u64,
-    /// Of periods that ended: neither retired nor paid for yet.
+    /// Outstanding obligation from earlier periods. Retired credits and withheld payouts both reduce it.
     pub due_ug: u64,
-    /// Of the credits the account ever retired, those that were set against what was due: each counts once.
+    /// Retired credits already deducted from the obligation. Prevents double counting.
     pub counted_ug: u64,
-    /// Paid for out of payouts, ever.
+    /// Total obligation settled by withholding from payouts.
     pub paid_ug: u64,
 }
 
 impl RetirementRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cC";
 
     pub(crate) fn key(worker: &AccountId) -> Vec<u8> {

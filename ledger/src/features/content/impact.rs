@@ -1,46 +1,46 @@
-//! How much a content has been used lately.
+//! Impact score: an exponentially decaying measure of how much a content item is used.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What one use, download or citation counts.
+/// Score added by one use, download or citation.
 pub const IMPACT_OF_USE: u64 = 1_000;
-/// At so much impact, a hundred uses of today, half of the highest bonus is reached.
+/// Impact score at which a contribution earns half of the maximum bonus. Equals 100 uses in the current period.
 pub const IMPACT_HALF: u64 = 100 * IMPACT_OF_USE;
-/// Each period a score loses one part in so many, rounded up: half of it is gone after three weeks.
+/// A score loses 1/`LOSS` per period, rounded up. This gives a half-life of about three weeks.
 const LOSS: u64 = 32;
-/// After so many periods even the highest score is nothing.
+/// Number of periods after which even the highest score has decayed to zero.
 const MAX_AGE: u64 = 2_000;
 
-/// What was done with a content.
+/// A kind of event that raises a content item's impact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImpactKind {
-    /// It was the module of a paid part, or a use of it was bought.
+    /// The content ran as the WebAssembly module of a paid task part, or an account bought a use of it.
     Use,
-    /// An order of it was delivered.
+    /// An order for the content was delivered.
     Download,
-    /// What was made from it, and names it as a source, earned something.
+    /// A derived content item earned a payment.
     Citation,
 }
 
-/// Uses, downloads and citations, each period a little less of what was before.
+/// Scores for uses, downloads and citations, each decaying per period.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct Impact {
-    /// Of uses, as of that period.
+    /// Score for uses, as of `period`.
     pub uses: u64,
-    /// Of downloads.
+    /// Score for downloads, as of `period`.
     pub downloads: u64,
-    /// Of citations.
+    /// Score for citations, as of `period`.
     pub citations: u64,
-    /// When they were last counted: block time / [`crate::types::PERIOD_MS`].
+    /// Period of the last update: block time / [`crate::types::PERIOD_MS`].
     pub period: u64,
 }
 
 impl Impact {
-    /// As of a period.
+    /// Returns the scores decayed to `period`.
     #[must_use]
     pub fn at(self, period: u64) -> Self {
         let age = period.saturating_sub(self.period);
@@ -52,7 +52,7 @@ impl Impact {
         }
     }
 
-    /// With so many more of a kind.
+    /// Returns the scores at `period` with `times` events of one kind added.
     #[must_use]
     pub fn counted(self, kind: ImpactKind, period: u64, times: u64) -> Self {
         let mut counted = self.at(period);
@@ -65,13 +65,14 @@ impl Impact {
         counted
     }
 
-    /// All kinds together; they weigh the same.
+    /// Returns the sum of the three scores, equally weighted.
     #[must_use]
     pub const fn score(self) -> u64 {
         self.uses.saturating_add(self.downloads).saturating_add(self.citations)
     }
 
-    /// The share of a highest bonus that it brings, rounded down: half of it at [`IMPACT_HALF`], never all.
+    /// Returns the impact bonus, rounded down. The bonus approaches `highest` as the score grows, and is half of
+    /// `highest` at a score of [`IMPACT_HALF`].
     #[must_use]
     pub fn share_of(self, highest: u64) -> u64 {
         let scaled = u128::from(highest).saturating_mul(u128::from(self.score()));

@@ -1,4 +1,4 @@
-//! Content: who owns it, what it was made from, what it earns.
+//! Registered content: ownership, provenance, ratings and royalties.
 
 mod impact;
 pub(crate) mod operations;
@@ -7,5 +7,5 @@ mod record;
 pub(crate) mod royalty;
 
 pub use impact::{IMPACT_HALF, IMPACT_OF_USE, Impact, ImpactKind};
-pub use quality::{MAX_TASK_ROYALTY_PPM, most_royalty_ppm, quality_ppm};
+pub use quality::{MAX_TASK_ROYALTY_PPM, max_royalty_ppm, quality_ppm};
 pub use record::{ContentParent, ContentRecord, ContentShare, PurchaseRecord};

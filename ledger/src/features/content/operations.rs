@@ -1,4 +1,5 @@
-//! Content for sale, with royalties up its provenance.
+//! Operations to register, buy and rate content. Content may be derived from other content (its parents), and pays
+//! royalties to them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,49 +7,51 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, VecDeque};
 
 use super::{ContentParent, ContentRecord, ContentShare, Impact, ImpactKind, MAX_TASK_ROYALTY_PPM, PurchaseRecord};
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Missing, Owned, Rejection, within};
 use crate::types::{AccountId, Hash, Uftns, period_of};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Owners of one content, at most.
+/// Maximum number of owners of a content item.
 pub const MAX_OWNERS: usize = 16;
-/// Parents of one content, at most.
+/// Maximum number of parents of a content item. A parent is an item from which it is derived.
 pub const MAX_PARENTS: usize = 8;
-/// Levels of provenance, at most.
+/// Maximum depth of the provenance graph.
 pub const MAX_LEVELS: u32 = 8;
-/// Royalties of one content together, at most: half of what it earns.
+/// Maximum total royalty that a content item pays its parents: half of its earnings.
 pub const MAX_ROYALTY_PPM: u64 = 500_000;
-/// Contents one payment reaches, at most; the owners of the last ones keep what would go further up.
+/// Maximum number of content items that share one payment. Beyond this limit, royalties are not passed on to parents
+/// and stay with the item's owners.
 pub const MAX_REACHED: usize = 16;
 const ALL_PPM: u64 = 1_000_000;
 
-/// Registers content once. Parents are registered before it, so provenance has no circles.
+/// Registers a new content item. Its parents must already be registered, which keeps the provenance graph acyclic.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RegisterContent {
     pub content: Hash,
-    /// 1 to [`MAX_OWNERS`], each once, the sender among them; shares above nothing, together a million ppm.
+    /// 1 to [`MAX_OWNERS`] distinct owners, including the sender. Shares must be positive and sum to 1,000,000 ppm.
     pub owners: Vec<ContentShare>,
-    /// At most [`MAX_PARENTS`], each once; royalties together at most [`MAX_ROYALTY_PPM`].
+    /// At most [`MAX_PARENTS`] distinct parents, with royalties totalling at most [`MAX_ROYALTY_PPM`].
     pub parents: Vec<ContentParent>,
-    /// For one use; nothing when it is not for sale.
+    /// Price of one use. Zero means not for sale.
     pub price: Uftns,
-    /// Of the base of each part of a task whose module it is, at most [`MAX_TASK_ROYALTY_PPM`](crate::features::content::MAX_TASK_ROYALTY_PPM).
+    /// Royalty when the content runs as a task's WebAssembly module, in ppm of each part's base price. At most
+    /// [`MAX_TASK_ROYALTY_PPM`](crate::features::content::MAX_TASK_ROYALTY_PPM).
     pub royalty_ppm: u32,
 }
 
-/// Pays for one use.
+/// Buys one use of a content item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct BuyUse {
     pub content: Hash,
-    /// The most the buyer pays; refused when it costs more.
+    /// Price limit. The purchase is rejected if the price is higher.
     pub max_price: Uftns,
 }
 
-/// Rates content, once, by whoever paid for it.
+/// Rates a content item. Only an account that has paid for it may rate it, and only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RateContent {
     pub content: Hash,
-    /// 1 to 5.
+    /// The rating, 1 to 5.
     pub stars: u8,
 }
 
@@ -66,14 +69,14 @@ pub struct RateContent {
     Deserialize,
     JsonSchema,
 )]
-#[error("content {content} registered at level {depth} of its provenance")]
+#[error("content {content} registered at provenance depth {depth}")]
 pub struct ContentRegistered {
     pub content: Hash,
-    /// Its level of provenance.
+    /// Depth in the provenance graph.
     pub depth: u32,
 }
 
-/// A use was paid.
+/// A use of a content item was bought.
 #[derive(
     Debug,
     Clone,
@@ -87,12 +90,12 @@ pub struct ContentRegistered {
     Deserialize,
     JsonSchema,
 )]
-#[error("a use of content {content} paid with {price}, {reached} contents earned by it")]
+#[error("one use of content {content} bought for {price}, shared among {reached} content items")]
 pub struct UseBought {
     pub content: Hash,
-    /// What it cost.
+    /// The price paid.
     pub price: Uftns,
-    /// Contents that earned by it.
+    /// Number of content items that received a share.
     pub reached: u32,
 }
 
@@ -110,34 +113,38 @@ pub struct UseBought {
     Deserialize,
     JsonSchema,
 )]
-#[error("content {content} rated with {stars} of 5")]
+#[error("content {content} rated {stars} out of 5")]
 pub struct ContentRated {
     pub content: Hash,
-    /// 1 to 5.
+    /// The rating, 1 to 5.
     pub stars: u8,
 }
 
 impl RegisterContent {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ContentRegistered, Stop> {
-        within("owners", self.owners.len() as u64, 1, MAX_OWNERS as u64)?;
-        within("parents", self.parents.len() as u64, 0, MAX_PARENTS as u64)?;
-        within("royalty in tasks (ppm)", u64::from(self.royalty_ppm), 0, MAX_TASK_ROYALTY_PPM)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<ContentRegistered, ExecError> {
+        within(Field::Owners, self.owners.len() as u64, 1, MAX_OWNERS as u64)?;
+        within(Field::Parents, self.parents.len() as u64, 0, MAX_PARENTS as u64)?;
+        within(Field::TaskRoyalty, u64::from(self.royalty_ppm), 0, MAX_TASK_ROYALTY_PPM)?;
         let mut seen = BTreeSet::new();
         let mut shares = 0_u64;
         for share in &self.owners {
-            within("share (ppm)", u64::from(share.ppm), 1, ALL_PPM)?;
+            within(Field::Share, u64::from(share.ppm), 1, ALL_PPM)?;
             if !seen.insert(share.owner) {
-                return Err(Rejection::AlreadyDone("an owner stands in the list".into()).into());
+                return Err(Rejection::AlreadyDone(Done::OwnerListed).into());
             }
             shares = shares.saturating_add(u64::from(share.ppm));
         }
-        within("shares together (ppm)", shares, ALL_PPM, ALL_PPM)?;
+        within(Field::ShareSum, shares, ALL_PPM, ALL_PPM)?;
         if !seen.contains(&call.account) {
-            return Err(Rejection::NotOwner { what: "the content".into(), owner: self.first_owner(call) }.into());
+            return Err(Rejection::NotOwner { what: Owned::Content, owner: self.first_owner(call) }.into());
         }
         let key = ContentRecord::key(&self.content);
         if working.get(&key)?.is_some() {
-            return Err(Rejection::AlreadyDone("this content was registered".into()).into());
+            return Err(Rejection::AlreadyDone(Done::ContentRegistered).into());
         }
         let depth = self.check_parents(working)?;
         let record = ContentRecord {
@@ -164,36 +171,36 @@ impl RegisterContent {
         self.owners.first().map_or(call.account, |share| share.owner)
     }
 
-    /// The content's depth in the provenance of its parents.
-    fn check_parents(&self, working: &Working<'_>) -> Result<u32, Stop> {
+    /// Validates the parents and returns the content's depth in the provenance graph.
+    fn check_parents(&self, working: &WorkingState<'_>) -> Result<u32, ExecError> {
         let (mut seen, mut royalties, mut depth) = (BTreeSet::new(), 0_u64, 1_u32);
         for parent in &self.parents {
-            within("royalty (ppm)", u64::from(parent.royalty_ppm), 1, MAX_ROYALTY_PPM)?;
+            within(Field::Royalty, u64::from(parent.royalty_ppm), 1, MAX_ROYALTY_PPM)?;
             if !seen.insert(parent.content) {
-                return Err(Rejection::AlreadyDone("a parent stands in the list".into()).into());
+                return Err(Rejection::AlreadyDone(Done::ParentListed).into());
             }
             royalties = royalties.saturating_add(u64::from(parent.royalty_ppm));
             depth = depth.max(content(working, &parent.content)?.depth.saturating_add(1));
         }
-        within("royalties together (ppm)", royalties, 0, MAX_ROYALTY_PPM)?;
-        within("levels of provenance", u64::from(depth), 1, u64::from(MAX_LEVELS))?;
+        within(Field::RoyaltySum, royalties, 0, MAX_ROYALTY_PPM)?;
+        within(Field::ProvenanceDepth, u64::from(depth), 1, u64::from(MAX_LEVELS))?;
         Ok(depth)
     }
 }
 
-/// The content of this name.
-pub(crate) fn content(working: &Working<'_>, id: &Hash) -> Result<ContentRecord, Stop> {
-    let unknown = || Rejection::Unknown { what: "content".into(), id: id.to_string() };
-    Ok(working.read(&ContentRecord::key(id))?.ok_or_else(unknown)?)
+/// Reads a content record, rejecting an unknown id.
+pub(crate) fn content(working: &WorkingState<'_>, id: &Hash) -> Result<ContentRecord, ExecError> {
+    let unknown = Rejection::Unknown(Missing::Content(*id));
+    Ok(working.read(&ContentRecord::key(id))?.ok_or(unknown)?)
 }
 
 impl BuyUse {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<UseBought, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<UseBought, ExecError> {
         let record = content(working, &self.content)?;
         if record.price.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
-        within("price (uFTNS)", record.price.0, 0, self.max_price.0)?;
+        within(Field::Price, record.price.0, 0, self.max_price.0)?;
         let price = record.price;
         working.debit(&call.account, price)?;
         count_use(working, &self.content, &call.account, ImpactKind::Use, true)?;
@@ -203,18 +210,18 @@ impl BuyUse {
     }
 }
 
-/// Counts a use or a download of content; whoever paid for it may rate it.
+/// Records a use or download. If it was paid, the user may then rate the content.
 pub(crate) fn count_use(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &Hash,
     user: &AccountId,
     kind: ImpactKind,
     paid: bool,
-) -> Result<ContentRecord, Stop> {
+) -> Result<ContentRecord, ExecError> {
     let mut record = content(working, id)?;
     let count = if kind == ImpactKind::Download { &mut record.downloads } else { &mut record.uses };
     *count = count.saturating_add(1);
-    // Owners who use their own prove nothing.
+    // Use by an owner does not add to the impact.
     if !record.is_owned_by(user) {
         record.impact = record.impact.counted(kind, period_of(working.now), 1);
     }
@@ -228,28 +235,28 @@ pub(crate) fn count_use(
     Ok(record)
 }
 
-/// What a content earned.
+/// A content item's earnings, awaiting distribution.
 pub(crate) struct Earned {
-    /// How much; the money is the caller's to have taken.
+    /// The amount. The caller has already debited it.
     pub(crate) amount: Uftns,
-    /// By so many uses.
+    /// Number of uses that earned the amount.
     pub(crate) uses: u64,
-    /// Those of them that were not its owners' own: what its sources are cited by.
+    /// Number of those uses by non-owners. These count as citations of the parents.
     pub(crate) by_others: u64,
-    /// Whose use it was, if it was one.
+    /// The user, if the earnings come from a single use.
     pub(crate) user: Option<AccountId>,
 }
 
 impl Earned {
-    /// By one use or download.
+    /// Returns the earnings of one use or download.
     pub(crate) fn by_one(record: &ContentRecord, amount: Uftns, user: &AccountId) -> Self {
         Self { amount, uses: 1, by_others: u64::from(!record.is_owned_by(user)), user: Some(*user) }
     }
 }
 
-/// Pays what a content earned: royalties to its parents, level by level, the rest to its owners, what rounding leaves to the treasury.
-/// Gives how many contents it reached.
-pub(crate) fn pay_royalties(working: &mut Working<'_>, id: &Hash, earned: &Earned) -> Result<u32, Stop> {
+/// Distributes earnings. Each item pays royalties to its parents, breadth first, and the rest to its owners. Rounding
+/// remainders go to the treasury. Returns the number of content items paid.
+pub(crate) fn pay_royalties(working: &mut WorkingState<'_>, id: &Hash, earned: &Earned) -> Result<u32, ExecError> {
     let mut open = VecDeque::from([(*id, earned.amount)]);
     let (mut reached, mut left_over) = (0_u32, 0_u64);
     while let Some((id, amount)) = open.pop_front() {
@@ -257,7 +264,7 @@ pub(crate) fn pay_royalties(working: &mut Working<'_>, id: &Hash, earned: &Earne
         reached = reached.saturating_add(1);
         if reached > 1 {
             record.cited = record.cited.saturating_add(earned.uses);
-            // Who pays for a use of what was made from one's own cites oneself.
+            // Ignore self-citations, where the paying user also owns this parent item.
             if earned.user.is_none_or(|user| !record.is_owned_by(&user)) {
                 let period = period_of(working.now);
                 record.impact = record.impact.counted(ImpactKind::Citation, period, earned.by_others);
@@ -286,21 +293,21 @@ pub(crate) fn pay_royalties(working: &mut Working<'_>, id: &Hash, earned: &Earne
     Ok(reached)
 }
 
-/// A share, rounded down.
+/// Returns `ppm` of an amount, rounded down.
 fn part(of: Uftns, ppm: u32) -> u64 {
     let scaled = u128::from(of.0).saturating_mul(u128::from(ppm)).checked_div(u128::from(ALL_PPM)).unwrap_or(0);
     u64::try_from(scaled).unwrap_or(u64::MAX)
 }
 
 impl RateContent {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ContentRated, Stop> {
-        within("stars", u64::from(self.stars), 1, 5)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<ContentRated, ExecError> {
+        within(Field::Stars, u64::from(self.stars), 1, 5)?;
         let mut record = content(working, &self.content)?;
         let key = PurchaseRecord::key(&self.content, &call.account);
-        let unknown = || Rejection::Unknown { what: "purchase by".into(), id: call.account.to_string() };
-        let mut purchase: PurchaseRecord = working.read(&key)?.ok_or_else(unknown)?;
+        let unknown = Rejection::Unknown(Missing::Purchase(call.account));
+        let mut purchase: PurchaseRecord = working.read(&key)?.ok_or(unknown)?;
         if purchase.rated {
-            return Err(Rejection::AlreadyDone("this account rated the content".into()).into());
+            return Err(Rejection::AlreadyDone(Done::ContentRated).into());
         }
         purchase.rated = true;
         working.write(key, &purchase);

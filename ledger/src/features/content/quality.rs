@@ -1,14 +1,15 @@
-//! What the ratings of content make of its royalty.
+//! Quality multiplier: scales a content item's royalty by its ratings.
 
-/// The most of a part's base that content may ask as its royalty, before its quality counts: a fifth.
+/// Maximum royalty rate before the quality multiplier: 20 % of a part's base price.
 pub const MAX_TASK_ROYALTY_PPM: u64 = 200_000;
-/// Ratings of three stars that everything begins with, so that the first rating is not everything.
+/// Bayesian prior: every item starts with this many three-star ratings, so that one rating cannot dominate.
 const PRIOR_RATINGS: u64 = 8;
 const PRIOR_STARS: u64 = 3 * PRIOR_RATINGS;
-/// What a star on average is worth; one more than the stars are counted, so that three are exactly one.
+/// Increase of the multiplier per star, in ppm. The multiplier is (mean rating + 1) times this value, so three stars
+/// give exactly 1.
 const STAR_PPM: u64 = 250_000;
 
-/// What the ratings of content multiply its royalty with, in ppm: from a half at one star to one and a half at five.
+/// Returns the royalty multiplier in ppm: from 0.5 at one star to 1.5 at five stars.
 #[must_use]
 pub fn quality_ppm(stars: u64, ratings: u64) -> u64 {
     let ratings = u128::from(ratings).saturating_add(u128::from(PRIOR_RATINGS));
@@ -17,8 +18,9 @@ pub fn quality_ppm(stars: u64, ratings: u64) -> u64 {
     u64::try_from(scaled).unwrap_or(u64::MAX)
 }
 
-/// The most that content with this rate may ever ask, in ppm of the base: with five stars from everybody.
+/// Returns the effective royalty if all ratings were five stars, in ppm of the base price. This is the upper bound for
+/// the given rate.
 #[must_use]
-pub fn most_royalty_ppm(royalty_ppm: u32) -> u64 {
+pub fn max_royalty_ppm(royalty_ppm: u32) -> u64 {
     u64::from(royalty_ppm).saturating_mul(6 * STAR_PPM).div_ceil(1_000_000)
 }

@@ -1,4 +1,4 @@
-//! Content: who owns it, what it was made from, what it earned.
+//! Content and purchase records.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,41 +8,41 @@ use super::Impact;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, Uftns};
 
-/// Something with a content hash: a model, a data set, a paper.
+/// A registered item identified by its content hash, such as a model, data set or paper.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ContentRecord {
-    /// Owners with their shares in ppm; together a million.
+    /// The owners and their shares, which sum to 1,000,000 ppm.
     pub owners: Vec<ContentShare>,
-    /// What it was made from, with their royalties in ppm of what it earns.
+    /// The items from which this content is derived. Each has a royalty, in ppm of this content's earnings.
     pub parents: Vec<ContentParent>,
-    /// Levels of provenance below it, 1 for content made from nothing registered.
+    /// Depth in the provenance graph. 1 if it has no parents.
     pub depth: u32,
-    /// For one use; nothing when it is not for sale.
+    /// Price of one use. Zero means not for sale.
     pub price: Uftns,
-    /// Of the base of each part of a task that runs it, in ppm.
+    /// Royalty for running the content as a task's WebAssembly module, in ppm of each part's base price.
     pub royalty_ppm: u32,
-    /// Uses: bought, or in parts of tasks that were paid.
+    /// Number of uses. Counts direct purchases and paid task parts that ran this WebAssembly module.
     pub uses: u64,
-    /// Orders of it that were delivered and paid.
+    /// Number of delivered and paid orders.
     pub downloads: u64,
-    /// Paid uses and downloads of others that were made from it.
+    /// Number of paid uses and downloads of content derived from this item.
     pub cited: u64,
-    /// Sum and number of ratings.
+    /// Sum of all ratings.
     pub stars: u64,
-    /// See `stars`.
+    /// Number of ratings.
     pub ratings: u64,
-    /// Uses and downloads by others than its owners, and those of what was made from it, lately.
+    /// Decaying score of uses and downloads by non-owners, including those of derived content.
     pub impact: Impact,
-    /// Earned in tasks, until somebody collects it.
+    /// Task royalties not yet collected.
     pub earned: Uftns,
-    /// Parts of tasks in which that was earned.
+    /// Number of task parts that contributed to the uncollected royalties.
     pub earned_uses: u64,
-    /// Those of them that were not its owners' own: what its sources are cited by.
+    /// Number of those parts paid by non-owners. These count as citations of the parents.
     pub earned_by_others: u64,
 }
 
 impl ContentRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"co";
 
     pub(crate) fn key(id: &Hash) -> Vec<u8> {
@@ -51,7 +51,7 @@ impl ContentRecord {
 }
 
 impl ContentRecord {
-    /// Whether this account has a share of it.
+    /// Returns whether the account is one of the owners.
     #[must_use]
     pub fn is_owned_by(&self, account: &AccountId) -> bool {
         self.owners.iter().any(|share| share.owner == *account)
@@ -62,29 +62,29 @@ impl ContentRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ContentShare {
     pub owner: AccountId,
-    /// Parts per million.
+    /// The share in parts per million.
     pub ppm: u32,
 }
 
-/// A parent's royalty.
+/// A parent of a derived content item, with the parent's royalty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ContentParent {
     pub content: Hash,
-    /// Parts per million of what its child earns.
+    /// The royalty in parts per million of the derived content's earnings.
     pub royalty_ppm: u32,
 }
 
-/// That somebody paid for a use, and whether it has been rated.
+/// An account's paid uses of a content item, and whether it has rated the item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct PurchaseRecord {
-    /// Uses paid.
+    /// Number of paid uses.
     pub uses: u64,
-    /// Whether they were rated; once for all.
+    /// Whether the buyer has rated the item. A buyer can rate it only once.
     pub rated: bool,
 }
 
 impl PurchaseRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cU";
 
     pub(crate) fn key(content: &Hash, buyer: &AccountId) -> Vec<u8> {

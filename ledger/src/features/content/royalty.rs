@@ -1,5 +1,5 @@
-//! Royalties of content that works in tasks: each paid part whose module it is puts its royalty aside; collecting pays them out, up
-//! the provenance.
+//! Royalties for content that runs as a task's WebAssembly module. Each paid part accrues a royalty. A
+//! `CollectRoyalties` operation later pays the total to the owners of the content and of its parents.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use super::operations::{Earned, content, count_use, pay_royalties};
 use super::{ContentRecord, ImpactKind, quality_ppm};
-use crate::rejection::Rejection;
+use crate::rejection::{Done, Rejection};
 use crate::types::{AccountId, Hash, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Pays out what content earned in tasks since it was last collected. Anybody may ask for it; its owners and parents are paid.
+/// Pays a content item's accrued task royalties to its owners and parents. Any account may submit this operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CollectRoyalties {
     pub content: Hash,
 }
 
-/// The royalty of a part that runs this module, in ppm of its base; nothing when the module is no registered content.
-pub(crate) fn royalty_ppm(working: &Working<'_>, module: &Hash) -> Result<u64, Stop> {
+/// Returns the royalty for running this module, in ppm of the base price. Zero if the module is not registered content.
+pub(crate) fn royalty_ppm(working: &WorkingState<'_>, module: &Hash) -> Result<u64, ExecError> {
     let record: Option<ContentRecord> = working.read(&ContentRecord::key(module))?;
     Ok(record.map_or(0, |record| {
         let quality = u128::from(quality_ppm(record.stars, record.ratings));
@@ -27,9 +27,14 @@ pub(crate) fn royalty_ppm(working: &Working<'_>, module: &Hash) -> Result<u64, S
     }))
 }
 
-/// A part that runs this module was paid by `user`, `royalty` of it for the content; the caller has taken that out of the escrow and
-/// still counts it as locked.
-pub(crate) fn worked(working: &mut Working<'_>, module: &Hash, user: &AccountId, royalty: Uftns) -> Result<(), Stop> {
+/// Accrues `royalty` to a module after `user` has paid for a task part. The caller has already taken the amount out of
+/// the escrow. It counts as locked until it is collected.
+pub(crate) fn worked(
+    working: &mut WorkingState<'_>,
+    module: &Hash,
+    user: &AccountId,
+    royalty: Uftns,
+) -> Result<(), ExecError> {
     let key = ContentRecord::key(module);
     if working.get(&key)?.is_none() {
         return Ok(());
@@ -43,7 +48,7 @@ pub(crate) fn worked(working: &mut Working<'_>, module: &Hash, user: &AccountId,
     Ok(())
 }
 
-/// What content earned in tasks was paid out.
+/// Accrued task royalties were paid out.
 #[derive(
     Debug,
     Clone,
@@ -57,23 +62,26 @@ pub(crate) fn worked(working: &mut Working<'_>, module: &Hash, user: &AccountId,
     Deserialize,
     JsonSchema,
 )]
-#[error("{amount} of royalties that {uses} parts of tasks paid for content {content} went to {reached} contents")]
+#[error(
+    "{amount} of royalties for content {content} collected from {uses} task parts, shared among {reached} \
+     content items"
+)]
 pub struct RoyaltiesCollected {
     pub content: Hash,
     pub amount: Uftns,
-    /// By so many paid parts of tasks.
+    /// Number of paid task parts that earned the royalties.
     pub uses: u64,
-    /// Contents that were paid, itself included.
+    /// Number of content items paid, including this one.
     pub reached: u32,
 }
 
 impl CollectRoyalties {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, _: &Call<'_>) -> Result<RoyaltiesCollected, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, _: &Call<'_>) -> Result<RoyaltiesCollected, ExecError> {
         let mut record = content(working, &self.content)?;
         let (amount, uses) = (std::mem::take(&mut record.earned), std::mem::take(&mut record.earned_uses));
         let by_others = std::mem::take(&mut record.earned_by_others);
         if amount.is_zero() {
-            return Err(Rejection::AlreadyDone("what this content earned in tasks was collected".into()).into());
+            return Err(Rejection::AlreadyDone(Done::RoyaltiesCollected).into());
         }
         working.write(ContentRecord::key(&self.content), &record);
         working.uncount_locked(amount)?;

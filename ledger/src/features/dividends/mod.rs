@@ -1,4 +1,5 @@
-//! Dividends: the end of a quarter costs the same whatever the number of holders; each is paid when something touches it next.
+//! Quarterly dividends from the treasury. Each holder is paid lazily, when a block next modifies its account, so ending
+//! a quarter takes constant time.
 
 mod record;
 
@@ -13,13 +14,15 @@ use crate::records::{Account, Due, Holding, Quarter};
 use crate::rejection::Rejection;
 use crate::state::StateError;
 use crate::types::{AccountId, Uftns};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Quarters after which nothing more becomes seasoned: every step halves what is left of at most 64 bits.
+/// Number of quarters after which an idle account's long-held (seasoned) amount is constant. The unseasoned amount is a
+/// `u64` that halves each quarter, so it reaches zero within 64 quarters.
 const SEASONED_AFTER: u32 = 64;
 
-/// Ends the running quarter: its pool is set aside for its holders, the next begins with what accounts held before this block.
-pub(crate) fn end_quarter(working: &mut Working<'_>, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Ends the current quarter and reserves its dividend pool. Resets the minimum holdings to the total balances and
+/// stakes before this block.
+pub(crate) fn end_quarter(working: &mut WorkingState<'_>, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
     let (length_ms, share_ppm) =
         (working.parameter(Parameter::DividendQuarterMs), working.parameter(Parameter::DividendTreasuryPpm));
     let quarter = working.globals().quarter;
@@ -28,7 +31,7 @@ pub(crate) fn end_quarter(working: &mut Working<'_>, events: &mut Vec<DueEvent>)
     let totals = &mut working.globals_mut().totals;
     let scaled = u128::from(totals.treasury.0).saturating_mul(u128::from(share_ppm));
     let share = Uftns(u64::try_from(scaled.checked_div(1_000_000).unwrap_or(0)).unwrap_or(u64::MAX));
-    // Without holders nobody would be paid: the treasury keeps what it has.
+    // With no holders, the treasury keeps the funds.
     let pool = if weight.total() == 0 { Uftns::ZERO } else { share };
     totals.treasury = totals.treasury.checked_sub(pool).ok_or(Rejection::AmountOverflow)?;
     totals.dividends = totals.dividends.checked_add(pool).ok_or(Rejection::AmountOverflow)?;
@@ -52,8 +55,8 @@ pub(crate) fn end_quarter(working: &mut Working<'_>, events: &mut Vec<DueEvent>)
     Ok(())
 }
 
-/// What nobody came for in all that time goes back to the treasury.
-fn expire(working: &mut Working<'_>, ended: u32, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Expires the oldest retained quarter. Its uncollected dividends go back to the treasury.
+fn expire(working: &mut WorkingState<'_>, ended: u32, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
     let Some(quarter) = ended.checked_sub(QUARTERS_KEPT) else { return Ok(()) };
     let key = DividendRecord::key(quarter);
     let Some(record) = working.read::<DividendRecord>(&key)? else { return Ok(()) };
@@ -65,20 +68,21 @@ fn expire(working: &mut Working<'_>, ended: u32, events: &mut Vec<DueEvent>) -> 
     Ok(())
 }
 
-/// At the end of a block, for every account it touched: pays what ended quarters owe it and notes its lowest points in this one.
-pub(crate) fn settle(working: &mut Working<'_>) -> Result<Vec<DueEvent>, Stop> {
+/// Pays outstanding dividends to each account modified by the block, and updates the account's minimum holdings for
+/// this quarter.
+pub(crate) fn settle(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, ExecError> {
     let mut events = Vec::new();
     let mut records = BTreeMap::new();
     let mut late = Vec::new();
     let (quarter, accounts) = working.changed_accounts();
     for (id, account) in accounts {
-        if account.holding.quarter == quarter.number { note_lows(quarter, account)? } else { late.push(*id) }
+        if account.holding.quarter == quarter.number { update_minimums(quarter, account)? } else { late.push(*id) }
     }
     late.sort_unstable();
     for id in late {
         let Some(mut account) = working.account(&id)? else { continue };
         catch_up(working, &id, &mut account, &mut records, &mut events)?;
-        note_lows(&mut working.globals_mut().quarter, &mut account)?;
+        update_minimums(&mut working.globals_mut().quarter, &mut account)?;
         *working.account_mut(&id)? = account;
     }
     for (quarter, record) in records {
@@ -89,15 +93,15 @@ pub(crate) fn settle(working: &mut Working<'_>) -> Result<Vec<DueEvent>, Stop> {
 
 type Records = BTreeMap<u32, DividendRecord>;
 
-/// Brings a holding to the running quarter. Nothing touched the account since its own, so that in all the quarters between
-/// it held what it held before this block.
+/// Pays an account's dividends for past quarters and advances its `Holding` to the current quarter. The account was
+/// idle in the intervening quarters, so they all use its balance before this block.
 fn catch_up(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &AccountId,
     account: &mut Account,
     records: &mut Records,
     events: &mut Vec<DueEvent>,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let now = working.globals().quarter.number;
     let before = working.before(id)?.unwrap_or_default();
     let mut holding = account.holding;
@@ -109,7 +113,7 @@ fn catch_up(
         holding.season();
         let next = holding.quarter.saturating_add(1);
         holding = Holding { quarter: next, low: before.weight(), low_stake: before.stake, ..holding };
-        // Nothing changes between these, and none of them pays any more.
+        // Skip the oldest quarters. Their dividends have expired, and the seasoned amount has stopped changing.
         if now.saturating_sub(next) > SEASONED_AFTER.saturating_add(QUARTERS_KEPT) {
             for _ in 0..SEASONED_AFTER {
                 holding.season();
@@ -119,7 +123,7 @@ fn catch_up(
     }
     account.holding = holding;
     if !amount.is_zero() {
-        working.keep_weight(account);
+        working.save_voting_weight(account);
         account.balance = account.balance.checked_add(amount).ok_or(Rejection::AmountOverflow)?;
         let totals = &mut working.globals_mut().totals;
         totals.dividends = totals.dividends.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
@@ -129,8 +133,8 @@ fn catch_up(
     Ok(())
 }
 
-/// A holding's share of its quarter.
-fn take(working: &Working<'_>, records: &mut Records, holding: &Holding) -> Result<Uftns, StateError> {
+/// Deducts an account's dividend for one quarter from that quarter's pool, and returns it.
+fn take(working: &WorkingState<'_>, records: &mut Records, holding: &Holding) -> Result<Uftns, StateError> {
     let record = match records.entry(holding.quarter) {
         Entry::Occupied(place) => place.into_mut(),
         Entry::Vacant(place) => match working.read(&DividendRecord::key(holding.quarter))? {
@@ -143,8 +147,9 @@ fn take(working: &Working<'_>, records: &mut Records, holding: &Holding) -> Resu
     Ok(share)
 }
 
-/// Lowest points only ever fall within a quarter; the sums over all accounts fall with them.
-fn note_lows(quarter: &mut Quarter, account: &mut Account) -> Result<(), Rejection> {
+/// Lowers the account's recorded minimum holdings if its funds have fallen, and updates the totals over all accounts.
+/// Minimums never rise within a quarter.
+fn update_minimums(quarter: &mut Quarter, account: &mut Account) -> Result<(), Rejection> {
     let old = account.holding;
     let low = old.low.min(account.weight());
     let new = Holding { low, low_stake: old.low_stake.min(account.stake), seasoned: old.seasoned.min(low), ..old };

@@ -1,4 +1,4 @@
-//! Dividends: what an account's holding of a quarter is, and what a quarter that ended still owes.
+//! Dividend records: the pool and total weights of each past quarter.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -10,22 +10,23 @@ use crate::types::Uftns;
 
 const PPM: u128 = 1_000_000;
 
-/// Quarters that still pay; what nobody came for after them goes to the treasury.
+/// Number of past quarters for which dividends can still be collected. Older uncollected dividends return to the
+/// treasury.
 pub const QUARTERS_KEPT: u32 = 8;
 
-/// A quarter that ended and what it pays.
+/// The dividend of a past quarter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct DividendRecord {
-    /// What was to be paid.
+    /// The total to distribute.
     pub pool: Uftns,
-    /// What of it nobody has come for.
+    /// The amount not yet collected.
     pub left: Uftns,
-    /// All accounts' weight.
+    /// Total weight of all accounts.
     pub weight: Weights,
 }
 
 impl DividendRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cq";
 
     pub(crate) fn key(quarter: u32) -> Vec<u8> {
@@ -33,18 +34,18 @@ impl DividendRecord {
     }
 }
 
-/// What weighs how much: bonded money answers for a duty and counts more, and so does what was held for long.
+/// Dividend weights of a quarter. Staked funds and long-held (seasoned) funds weigh more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Weights {
-    /// Sum of lows.
+    /// Sum of each account's minimum holdings (balance plus stake) in the quarter.
     pub low: Uftns,
-    /// Sum of lows of stakes.
+    /// Sum of each account's minimum stake in the quarter.
     pub low_stake: Uftns,
-    /// Sum of what is seasoned.
+    /// Sum over all accounts of the funds that count as long-held (seasoned).
     pub seasoned: Uftns,
-    /// What a bonded unit counts more, parts per million.
+    /// Extra weight of staked funds, in parts per million.
     pub role_ppm: u64,
-    /// What a seasoned unit counts more, parts per million.
+    /// Extra weight of long-held (seasoned) funds, in parts per million.
     pub holding_ppm: u64,
 }
 
@@ -59,7 +60,7 @@ impl Weights {
         }
     }
 
-    /// low + low stake x role + seasoned x holding, each rounded down.
+    /// Returns `low + low_stake * role_ppm + seasoned * holding_ppm`, with each product rounded down.
     fn weigh(&self, low: Uftns, low_stake: Uftns, seasoned: Uftns) -> u128 {
         let part = |amount: Uftns, ppm: u64| {
             u128::from(amount.0).saturating_mul(u128::from(ppm)).checked_div(PPM).unwrap_or(0)
@@ -75,7 +76,7 @@ impl Weights {
 }
 
 impl DividendRecord {
-    /// What a holding of its quarter is paid, rounded down.
+    /// Returns the dividend for a holding in this quarter, rounded down.
     #[must_use]
     pub fn share(&self, holding: &Holding) -> Uftns {
         let weight = self.weight.weigh(holding.low, holding.low_stake, holding.seasoned);

@@ -1,38 +1,39 @@
-//! Climate emergencies: declared and lifted by several oracles or guardians, over by themselves.
+//! Climate emergencies. Several oracles or guardians must agree to declare or lift an emergency. An emergency also
+//! expires automatically.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{EmergencyKind, EmergencyRecord, EmergencySignal};
-use crate::features::governance::Office;
+use crate::features::governance::ElectedRole;
 use crate::features::quota::draw;
 use crate::parameters::Parameter;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Limit, Rejection, within};
 use crate::types::{AccountId, Region, TimeMs};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Signals count together within so long.
+/// Lifetime of an emergency signal: one hour.
 pub const SIGNAL_MS: u64 = 3_600_000;
-/// The longest an emergency lasts without new signals: a week.
+/// Maximum duration of an emergency without new signals: one week.
 pub const MAX_EMERGENCY_MS: u64 = 7 * 24 * 3_600 * 1_000;
-/// Bytes of a kind, at most.
+/// Maximum length of an emergency kind, in bytes.
 pub const MAX_KIND_BYTES: usize = 64;
-/// Kinds of one region that are signalled or in force at once, at most.
+/// Maximum number of emergency kinds that are signalled or active in one region.
 pub const MAX_KINDS: usize = 8;
 
-/// One word that there is an emergency of a kind in a region, or that it is over. Enough of them on the same kind within an hour make
-/// it so.
+/// Signals the start or end of an emergency in a region. The change takes effect once enough matching signals arrive
+/// within an hour.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignalEmergency {
     pub region: Region,
-    /// Such as `flood`, 1 to [`MAX_KIND_BYTES`].
+    /// The kind of emergency, such as `flood`. 1 to [`MAX_KIND_BYTES`] bytes.
     pub kind: String,
-    /// Until when, at most [`MAX_EMERGENCY_MS`] ahead; nothing to lift it.
+    /// End time, at most [`MAX_EMERGENCY_MS`] ahead. `None` signals that the emergency is over.
     pub until: Option<TimeMs>,
 }
 
-/// A signal on an emergency was counted.
+/// An emergency signal was recorded.
 #[derive(
     Debug,
     Clone,
@@ -48,19 +49,23 @@ pub struct SignalEmergency {
 )]
 #[error("{}", match until {
     Some(until) => format!("emergency in {region} until {until}"),
-    None => format!("{signals} signals alike for {region}, no emergency in force"),
+    None => format!("{signals} matching signals for {region}, no active emergency"),
 })]
 pub struct EmergencySignalled {
     pub region: Region,
-    /// Signals that say the same.
+    /// Number of matching signals.
     pub signals: u64,
-    /// In force until then, if it is.
+    /// End of the emergency, if it is active.
     pub until: Option<TimeMs>,
 }
 
 impl SignalEmergency {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<EmergencySignalled, Stop> {
-        within("kind (bytes)", self.kind.len() as u64, 1, MAX_KIND_BYTES as u64)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<EmergencySignalled, ExecError> {
+        within(Field::EmergencyKind, self.kind.len() as u64, 1, MAX_KIND_BYTES as u64)?;
         let (time, latest) = (working.now, working.now.plus_ms(MAX_EMERGENCY_MS));
         if let Some(deadline) = self.until {
             if deadline <= time {
@@ -70,8 +75,8 @@ impl SignalEmergency {
                 return Err(Rejection::DeadlineTooFar { deadline, latest }.into());
             }
         }
-        if !working.holds(Office::Guardian, &call.account)? {
-            working.must_hold(Office::Oracle, &call.account)?;
+        if !working.holds(ElectedRole::Guardian, &call.account)? {
+            working.must_hold(ElectedRole::Oracle, &call.account)?;
         }
         let key = EmergencyRecord::key(self.region);
         let mut record: EmergencyRecord = working.read(&key)?.unwrap_or_default();
@@ -79,7 +84,7 @@ impl SignalEmergency {
         record.forget_stale(time);
         let others = record.0.keys().filter(|kind| **kind != self.kind).count();
         if others >= MAX_KINDS {
-            let (what, max) = (format!("kinds of emergency signalled in {}", self.region), MAX_KINDS as u64);
+            let (what, max) = (Limit::EmergencyKinds(self.region), MAX_KINDS as u64);
             return Err(Rejection::TooMany { what, found: others as u64, max }.into());
         }
         let needed = working.parameter(Parameter::EmergencySignals);
@@ -101,7 +106,7 @@ impl SignalEmergency {
 }
 
 impl EmergencyRecord {
-    /// Drops signals that are too old to count, and kinds that nobody signals and that are not in force.
+    /// Drops expired signals. Then drops each kind of emergency that is inactive and has no signals left.
     fn forget_stale(&mut self, now: TimeMs) {
         for kind in self.0.values_mut() {
             kind.signals.retain(|_, signal| now.since_ms(signal.at) <= SIGNAL_MS);
@@ -111,14 +116,15 @@ impl EmergencyRecord {
 }
 
 impl EmergencyKind {
-    /// Takes a word; gives how many say the same. When `needed` do, it is so.
+    /// Records a signal and returns the number of matching signals. Once `needed` signals match, the emergency is
+    /// declared or lifted.
     fn count(&mut self, account: AccountId, word: EmergencySignal, needed: u64) -> u64 {
         self.signals.insert(account, word);
         let ends = self.signals.values().map(|signal| signal.until);
         let alike: Vec<Option<TimeMs>> = ends.filter(|end| end.is_some() == word.until.is_some()).collect();
         let signals = alike.len() as u64;
         if signals >= needed {
-            // The earliest end that enough of them agree on; when they lift it, none.
+            // Use the earliest signalled end time, or `None` if the signals lift the emergency.
             self.until = alike.into_iter().flatten().min();
             self.signals.clear();
         }

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Region, TimeMs};
 
-/// What is signalled about a region, kind by kind: a flood and a fire have nothing to do with each other.
+/// Maps each kind of emergency to its state in one region. Kinds such as flood and fire are independent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct EmergencyRecord(pub BTreeMap<String, EmergencyKind>);
 
 impl EmergencyRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cE";
 
     pub(crate) fn key(region: Region) -> Vec<u8> {
@@ -21,32 +21,32 @@ impl EmergencyRecord {
     }
 }
 
-/// What is signalled of one kind, and what follows from it.
+/// The signals and state of one kind of emergency.
 #[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct EmergencyKind {
-    /// The last signal of each oracle or guardian.
+    /// Maps each oracle or guardian to its latest signal.
     pub signals: BTreeMap<AccountId, EmergencySignal>,
-    /// In force until then; nothing when it never was or was lifted.
+    /// End of the emergency. `None` if it was never declared or has been lifted.
     pub until: Option<TimeMs>,
 }
 
-/// One signal.
+/// One oracle's or guardian's signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct EmergencySignal {
-    /// Until when it should last; nothing to lift it.
+    /// Proposed end time, or `None` to lift the emergency.
     pub until: Option<TimeMs>,
-    /// When it was given.
+    /// Block time of the signal.
     pub at: TimeMs,
 }
 
 impl EmergencyRecord {
-    /// The last end of those that are in force, of whatever kind.
+    /// Returns the latest end time of any active emergency.
     #[must_use]
     pub fn in_force_until(&self, now: TimeMs) -> Option<TimeMs> {
         self.0.values().filter_map(|kind| kind.in_force_until(now)).max()
     }
 
-    /// Whether there is one in force, of whatever kind.
+    /// Returns whether an emergency of any kind is active.
     #[must_use]
     pub fn is_in_force(&self, now: TimeMs) -> bool {
         self.in_force_until(now).is_some()
@@ -54,7 +54,7 @@ impl EmergencyRecord {
 }
 
 impl EmergencyKind {
-    /// Its end, while it is in force.
+    /// Returns the end time if the emergency is active.
     #[must_use]
     pub fn in_force_until(&self, now: TimeMs) -> Option<TimeMs> {
         self.until.filter(|until| now < *until)

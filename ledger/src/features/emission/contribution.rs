@@ -1,5 +1,8 @@
-//! Contributions that somebody has to look at: claimed with evidence, attested by reviewers, paid from the period's emission. What the
-//! ledger sees by itself is paid by [`crate::execute`]; no money comes into being in any other way, but for the genesis.
+//! Reviewed contributions: claimed with evidence, attested by reviewers and paid from the period's emission (newly
+//! minted tokens).
+//!
+//! [`crate::execute`] pays the automatic rewards for hosting and validating. After the genesis, tokens are minted only
+//! for those rewards and for reviewed contributions.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,27 +10,30 @@ use serde::{Deserialize, Serialize};
 
 use super::{Contribution, ContributionRecord, EmissionRecord};
 use crate::features::content::ContentRecord;
-use crate::features::governance::Office;
+use crate::features::governance::ElectedRole;
 use crate::parameters::Parameter;
-use crate::rejection::Rejection;
+use crate::rejection::{Done, Missing, Rejection, SelfAction};
 use crate::types::{AccountId, Hash, Uftns, period_of};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Claims payment for a contribution. Reviewers attest it before anything is paid.
+/// Claims a reward for a contribution. It is paid only after reviewers attest it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimContribution {
-    /// Of what kind; none that the ledger sees by itself.
+    /// The kind of contribution. Hosting and validating are paid automatically and cannot be claimed.
     pub kind: Contribution,
-    /// Hash of the content or of the receipts; used once on the whole ledger.
+    /// Hash of the content or the receipts. Each hash can be claimed only once.
     pub evidence: Hash,
-    /// What is asked, more than nothing; paid with a bonus when the evidence is the claimant's own content and has impact. What the kind's share of the period does not have is not paid, then or later.
+    /// The requested reward. Must be positive. An impact bonus is added if the evidence is the claimant's own
+    /// registered content. The payment is capped by the period's remaining emission budget for this kind of
+    /// contribution. Any excess is forfeited.
     pub amount: Uftns,
 }
 
-/// A reviewer's word that a contribution is worth what is asked. The last one needed pays it.
+/// Attests that a contribution is worth the requested reward. The sender must be a reviewer. The reward is paid once
+/// the claim has enough attestations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AttestContribution {
-    /// Of the claim.
+    /// Evidence hash of the claim.
     pub evidence: Hash,
 }
 
@@ -45,11 +51,11 @@ pub struct AttestContribution {
     Deserialize,
     JsonSchema,
 )]
-#[error("{amount} claimed for a contribution of {kind}, {evidence}")]
+#[error("{amount} claimed for a {kind} contribution with evidence {evidence}")]
 pub struct ContributionClaimed {
     pub evidence: Hash,
     pub kind: Contribution,
-    /// What is asked.
+    /// The requested reward.
     pub amount: Uftns,
 }
 
@@ -70,24 +76,28 @@ pub struct ContributionClaimed {
 #[error("contribution {evidence} attested by {attestations}, {paid} paid")]
 pub struct ContributionAttested {
     pub evidence: Hash,
-    /// Reviewers so far.
+    /// Number of attestations so far.
     pub attestations: u64,
-    /// What was minted for it by this; nothing before the last word.
+    /// The amount minted. Zero until the claim has enough attestations.
     pub paid: Uftns,
 }
 
 impl ClaimContribution {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ContributionClaimed, Stop> {
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<ContributionClaimed, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
-        if self.kind.is_seen() {
+        if self.kind.is_automatic() {
             return Err(Rejection::PaidByLedger(self.kind).into());
         }
-        working.must_be_free(&call.account)?;
+        working.must_not_be_jailed(&call.account)?;
         let key = ContributionRecord::key(&self.evidence);
         if working.get(&key)?.is_some() {
-            return Err(Rejection::AlreadyDone("this evidence was claimed".into()).into());
+            return Err(Rejection::AlreadyDone(Done::EvidenceClaimed).into());
         }
         let record = ContributionRecord {
             account: call.account,
@@ -103,22 +113,26 @@ impl ClaimContribution {
 }
 
 impl AttestContribution {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ContributionAttested, Stop> {
-        working.must_hold(Office::Reviewer, &call.account)?;
+    pub(crate) fn apply(
+        &self,
+        working: &mut WorkingState<'_>,
+        call: &Call<'_>,
+    ) -> Result<ContributionAttested, ExecError> {
+        working.must_hold(ElectedRole::Reviewer, &call.account)?;
         let key = ContributionRecord::key(&self.evidence);
-        let unknown = || Rejection::Unknown { what: "claimed contribution".into(), id: self.evidence.to_string() };
-        let mut record: ContributionRecord = working.read(&key)?.ok_or_else(unknown)?;
+        let unknown = Rejection::Unknown(Missing::Contribution(self.evidence));
+        let mut record: ContributionRecord = working.read(&key)?.ok_or(unknown)?;
         if record.account == call.account {
-            return Err(Rejection::SelfReference("attested claim".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::AttestClaim).into());
         }
         if record.paid_at.is_some() {
-            return Err(Rejection::AlreadyDone("this contribution was paid".into()).into());
+            return Err(Rejection::AlreadyDone(Done::ContributionPaid).into());
         }
         if record.attested_by.contains(&call.account) {
-            return Err(Rejection::AlreadyDone("this reviewer attested the contribution".into()).into());
+            return Err(Rejection::AlreadyDone(Done::ContributionAttested).into());
         }
-        // Claimed before its offence came to light: it waits until that is served.
-        working.must_be_free(&record.account)?;
+        // If the claimant was jailed after claiming, the claim waits until the jail term ends.
+        working.must_not_be_jailed(&record.account)?;
         record.attested_by.push(call.account);
         let attestations = record.attested_by.len() as u64;
         if attestations >= working.parameter(Parameter::CreditReviewers) {
@@ -133,9 +147,9 @@ impl AttestContribution {
     }
 }
 
-/// What an owner of the content that is its evidence is paid on top, by the content's impact: at most `impact_bonus_ppm` of what it
-/// asks, rounded down.
-fn impact_bonus(working: &Working<'_>, evidence: &Hash, record: &ContributionRecord) -> Result<u64, Stop> {
+/// Returns the impact bonus, rounded down. It applies only if the evidence is content owned by the claimant. It is at
+/// most `impact_bonus_ppm` of the requested reward.
+fn impact_bonus(working: &WorkingState<'_>, evidence: &Hash, record: &ContributionRecord) -> Result<u64, ExecError> {
     let content: Option<ContentRecord> = working.read(&ContentRecord::key(evidence))?;
     let own = content.filter(|content| content.owners.iter().any(|share| share.owner == record.account));
     let impact = own.map(|content| content.impact.at(period_of(working.now))).unwrap_or_default();
@@ -144,8 +158,9 @@ fn impact_bonus(working: &Working<'_>, evidence: &Hash, record: &ContributionRec
     Ok(u64::try_from(bonus).unwrap_or(u64::MAX))
 }
 
-/// Mints what is asked, within what the kind's share of the period and the supply cap leave; gives what was minted.
-fn emit(working: &mut Working<'_>, kind: Contribution, asked: Uftns, to: &AccountId) -> Result<Uftns, Stop> {
+/// Mints up to `asked` and returns the amount minted. The limits are the supply cap and the period's emission budget
+/// for `kind`.
+fn emit(working: &mut WorkingState<'_>, kind: Contribution, asked: Uftns, to: &AccountId) -> Result<Uftns, ExecError> {
     let period = period_of(working.now);
     let mut emission: EmissionRecord = working.read(EmissionRecord::KEY)?.unwrap_or_default();
     if emission.period != period {

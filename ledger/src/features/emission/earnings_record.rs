@@ -1,4 +1,4 @@
-//! What the ledger itself paid an account.
+//! Automatic emission rewards paid to an account.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, TimeMs, Uftns};
 
-/// What an account was paid out of the emission for what nobody had to attest, ever.
+/// An account's lifetime total of automatic emission rewards.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct EarningsRecord {
-    /// For seats it held.
+    /// Rewards for serving as a validator.
     pub validating: Uftns,
-    /// For work on its node.
+    /// Rewards for work done on the account's node.
     pub hosting: Uftns,
-    /// When it was paid last.
+    /// Time of the last payment.
     pub paid_at: TimeMs,
 }
 
 impl EarningsRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cF";
 
     pub(crate) fn key(account: &AccountId) -> Vec<u8> {

@@ -1,55 +1,69 @@
-//! What the ledger pays out of the emission for what it sees by itself: validators for the time they held a seat, with the first block
-//! after it; hosts for work that others paid for, when something touches them next. So the end of a period costs the same whatever the
-//! number of hosts.
+//! Token emission: newly minted rewards for validating, hosting and reviewed contributions.
+//!
+//! Validators are paid for their time in the validator set. The payment is made in the first block of the next period
+//! or epoch.
+//!
+//! Hosts are rewarded for work that other accounts paid for. A host's reward is paid lazily, when a block next modifies
+//! its account. Ending a period therefore takes the same time for any number of hosts.
 
 pub(crate) mod contribution;
 mod contribution_record;
 mod earnings_record;
 mod period_record;
-mod sitting_record;
+mod reward_interval_record;
 
 pub use contribution_record::{Contribution, ContributionError, ContributionRecord, EmissionRecord};
 pub use earnings_record::EarningsRecord;
 pub use period_record::{PERIODS_KEPT, PeriodRecord, weight_of};
-pub use sitting_record::SittingRecord;
+pub use reward_interval_record::RewardIntervalRecord;
 
 use crate::features::pricing::Price;
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
-use crate::records::{Account, Hosted};
+use crate::records::{Account, HostedWork};
 use crate::rejection::Rejection;
 use crate::types::{AccountId, PERIOD_MS, TimeMs, Uftns, period_of};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// With the first block of a period or an epoch: pays those who validated until then, and writes down who does from now on.
-pub(crate) fn turn(working: &mut Working<'_>, epoch_begins: bool, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// At the start of a period or epoch, pays the validators for the previous reward interval and starts a new interval.
+pub(crate) fn advance(
+    working: &mut WorkingState<'_>,
+    epoch_begins: bool,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let (last, period) = (period_of(working.tip.time), period_of(working.now));
     if last == period && !epoch_begins {
         return Ok(());
     }
     let record: PeriodRecord = working.must_read(&PeriodRecord::key(last))?;
-    pay_seats(working, &record, events)?;
+    pay_validators(working, &record, events)?;
     if last != period {
         begin(working, period, &record)?;
     }
     let accounts = working.chain.validators.0.iter().map(|seat| seat.account).collect();
-    working.write(SittingRecord::KEY.to_vec(), &SittingRecord { since: working.now, accounts });
+    working.write(RewardIntervalRecord::KEY.to_vec(), &RewardIntervalRecord { since: working.now, accounts });
     Ok(())
 }
 
-/// Pays every seat from the first to the last block of the sitting: a chain that stood still had no validators.
-fn pay_seats(working: &mut Working<'_>, record: &PeriodRecord, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
-    let sitting: SittingRecord = working.must_read(SittingRecord::KEY)?;
-    let amount = record.seat_pay(working.tip.time.since_ms(sitting.since), sitting.accounts.len());
-    for account in &sitting.accounts {
-        if working.was_free_since(account, sitting.since)? {
+/// Pays each validator for the time between the first and last blocks of the reward interval. Downtime after the last
+/// block earns no reward.
+fn pay_validators(
+    working: &mut WorkingState<'_>,
+    record: &PeriodRecord,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
+    let reward_interval: RewardIntervalRecord = working.must_read(RewardIntervalRecord::KEY)?;
+    let amount =
+        record.validator_reward(working.tip.time.since_ms(reward_interval.since), reward_interval.accounts.len());
+    for account in &reward_interval.accounts {
+        if working.not_jailed_since(account, reward_interval.since)? {
             pay(working, account, Contribution::Validating, amount, events)?;
         }
     }
     Ok(())
 }
 
-fn begin(working: &mut Working<'_>, period: u64, last: &PeriodRecord) -> Result<(), Stop> {
+fn begin(working: &mut WorkingState<'_>, period: u64, last: &PeriodRecord) -> Result<(), ExecError> {
     let oldest = PeriodRecord::key(period.saturating_sub(PERIODS_KEPT));
     let kept = usize::try_from(PERIODS_KEPT).unwrap_or(usize::MAX);
     for (key, _) in working.scan(PeriodRecord::PREFIX, kept.saturating_add(1))? {
@@ -62,11 +76,11 @@ fn begin(working: &mut Working<'_>, period: u64, last: &PeriodRecord) -> Result<
     Ok(())
 }
 
-/// Counts a part that was paid, for its host and for all hosts of the period.
-pub(crate) fn count_work(working: &mut Working<'_>, host: &AccountId, price: &Price) -> Result<(), Stop> {
+/// Adds the reward weight of a paid task part to its host's total and to the period's total.
+pub(crate) fn count_work(working: &mut WorkingState<'_>, host: &AccountId, price: &Price) -> Result<(), ExecError> {
     let period = period_of(working.now);
     let key = PeriodRecord::key(period);
-    // Whoever looks ahead to the first block of a period has not begun it.
+    // The record may not exist yet if this is a dry run before the period's first block.
     let mut record: PeriodRecord = working.read(&key)?.unwrap_or_default();
     let weight = weight_of(price, working.parameter(Parameter::GreenPpm));
     record.count(price, weight)?;
@@ -77,13 +91,13 @@ pub(crate) fn count_work(working: &mut Working<'_>, host: &AccountId, price: &Pr
     let hosted = &mut working.account_mut(host)?.hosted;
     match hosted.iter_mut().find(|work| work.period == period) {
         Some(work) => work.weight = work.weight.checked_add(weight).ok_or(Rejection::AmountOverflow)?,
-        None => hosted.push(Hosted { period, weight }),
+        None => hosted.push(HostedWork { period, weight }),
     }
     Ok(())
 }
 
-/// At the end of a block, for every account it touched: pays what periods that ended owe it for its work.
-pub(crate) fn settle(working: &mut Working<'_>) -> Result<Vec<DueEvent>, Stop> {
+/// Pays outstanding hosting rewards for past periods to every account that the block modified.
+pub(crate) fn settle(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, ExecError> {
     let (mut events, running) = (Vec::new(), period_of(working.now));
     let is_owed = |account: &Account| account.hosted.iter().any(|work| work.period < running);
     let (_, accounts) = working.changed_accounts();
@@ -100,26 +114,31 @@ pub(crate) fn settle(working: &mut Working<'_>) -> Result<Vec<DueEvent>, Stop> {
     Ok(events)
 }
 
-fn pay_host(working: &mut Working<'_>, id: &AccountId, work: &Hosted, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+fn pay_host(
+    working: &mut WorkingState<'_>,
+    id: &AccountId,
+    work: &HostedWork,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let record: Option<PeriodRecord> = working.read(&PeriodRecord::key(work.period))?;
     let began = TimeMs(work.period.saturating_mul(PERIOD_MS));
     match record {
-        Some(record) if working.was_free_since(id, began)? => {
+        Some(record) if working.not_jailed_since(id, began)? => {
             pay(working, id, Contribution::Hosting, record.hosting_pay(work.weight), events)
         }
-        // Too long ago, or it was locked out.
+        // No reward: either the period's record has expired or the host was jailed.
         _ => Ok(()),
     }
 }
 
-/// Mints what was earned, within the supply cap, and writes it down.
+/// Mints a reward, limited by the supply cap, and records it.
 fn pay(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &AccountId,
     kind: Contribution,
     earned: Uftns,
     events: &mut Vec<DueEvent>,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     if earned.is_zero() {
         return Ok(());
     }

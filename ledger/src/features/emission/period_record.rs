@@ -1,4 +1,4 @@
-//! What a period brings for what the ledger sees by itself: validators in their seats, and hosts whose work others paid for.
+//! Per-period reward calculation for validators and hosts.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -13,32 +13,32 @@ use crate::types::{PERIOD_MS, Uftns};
 
 const PPM: u128 = 1_000_000;
 
-/// Periods that ended and still pay their hosts; what nobody came for after them is never minted.
+/// Number of past periods for which hosting rewards can still be collected. Older uncollected rewards are never minted.
 pub const PERIODS_KEPT: u64 = 90;
-/// What hosts are paid is at most one part in so many of what is left of their work in the access fund.
-const PARTS_OF_GAIN: u64 = 2;
+/// Hosting rewards are capped at the access fund's net gain from the hosts' work, divided by this value.
+const GAIN_DIVISOR: u64 = 2;
 
-/// A period as far as it tells what validators and hosts are paid for it. It changes no more once the period is over.
+/// The inputs for one period's validator and host rewards. Immutable once the period has ended.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct PeriodRecord {
-    /// The emission of all kinds, as voted when the period began.
+    /// Total emission budget for all kinds of contribution, fixed at the start of the period.
     pub emission: Uftns,
-    /// What all parts paid in it weigh, see [`weight_of`].
+    /// Total reward weight of the task parts paid in the period. See [`weight_of`].
     pub weight: Uftns,
-    /// The premiums on them.
+    /// Total premiums on the task parts paid in the period.
     pub premium: Uftns,
-    /// What the access fund has of all parts ever paid: premiums less discounts, which take of this before they take of what was given
-    /// to the fund.
+    /// Net inflow to the access fund: all premiums ever paid, minus discounts. Discounts are deducted from this amount
+    /// first, then from the fund's genesis balance.
     pub in_fund: Uftns,
-    /// The most that this was when a period before ended; it sinks towards what is there by one part in [`PERIODS_KEPT`] a period, for
-    /// else whoever raised it once would have stopped this pay for good.
+    /// High-water mark of `in_fund` at the end of earlier periods. It decays towards `in_fund` by 1/[`PERIODS_KEPT`] of
+    /// the gap per period; otherwise a single spike would stop hosting rewards permanently.
     pub most_in_fund: Uftns,
 }
 
 impl PeriodRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cH";
 
     pub(crate) fn key(period: u64) -> Vec<u8> {
@@ -46,8 +46,11 @@ impl PeriodRecord {
     }
 }
 
-/// What a paid part weighs: the premium on it less the green discount of a wholly renewable host, rounded up. So much at least is lost to
-/// whoever pays itself for work, and a greener host never has less for it.
+/// Returns the reward weight of a paid task part: its premium minus the maximum green discount (rounded up).
+///
+/// A host that pays itself for fake work (wash trading) loses at least this amount. Rewards are smaller than the
+/// weight, so wash trading is unprofitable. Every host is assumed to get the maximum discount, so that greener hosts
+/// are not penalised.
 #[must_use]
 pub fn weight_of(price: &Price, green_ppm: u64) -> Uftns {
     let green = u128::from(price.base.0).saturating_mul(u128::from(green_ppm)).div_ceil(PPM);
@@ -55,7 +58,7 @@ pub fn weight_of(price: &Price, green_ppm: u64) -> Uftns {
 }
 
 impl PeriodRecord {
-    /// One that begins after this one.
+    /// Returns the record for the next period.
     #[must_use]
     pub fn next(&self, emission: Uftns) -> Self {
         let most = self.most_in_fund.0.max(self.in_fund.0);
@@ -64,7 +67,7 @@ impl PeriodRecord {
         Self { emission, in_fund: self.in_fund, most_in_fund, ..Self::default() }
     }
 
-    /// Counts a paid part of this weight.
+    /// Adds a paid part with the given weight.
     pub(crate) fn count(&mut self, price: &Price, weight: Uftns) -> Result<(), Rejection> {
         self.weight = self.weight.checked_add(weight).ok_or(Rejection::AmountOverflow)?;
         self.premium = self.premium.checked_add(price.premium).ok_or(Rejection::AmountOverflow)?;
@@ -73,28 +76,32 @@ impl PeriodRecord {
         Ok(())
     }
 
-    /// What a seat is paid that was held for so long, rounded down: its part of the share, which is cut in as many as there may ever be
-    /// seats. So nobody earns more because another lost its seat.
+    /// Returns the reward for serving as a validator for `held_ms`, rounded down. The validators' budget is divided by
+    /// the maximum number of validators, not the actual number. Removing a validator therefore does not raise the
+    /// others' rewards.
     #[must_use]
-    pub fn seat_pay(&self, held_ms: u64, seats: usize) -> Uftns {
+    pub fn validator_reward(&self, held_ms: u64, seats: usize) -> Uftns {
         let parts = u128::from(PERIOD_MS).saturating_mul(seats.max(MAX_SEATS) as u128);
         let share = u128::from(Contribution::Validating.share_of(self.emission).0);
         let held = u128::from(held_ms.min(PERIOD_MS));
         amount(share.saturating_mul(held).checked_div(parts))
     }
 
-    /// What all hosts together are paid: at most the share, and half of what their work weighs, as far as its premiums are still in the
-    /// access fund, beyond the most it had. Who takes out of the fund what it paid in, and pays it in again, is not paid again for it.
+    /// Returns the total reward for all hosts in this period.
+    ///
+    /// The reward is at most the hosting share of the emission, and at most half of the total reward weight. That
+    /// weight is first scaled by the fraction of premiums that raised the access fund above its high-water mark. This
+    /// prevents a second reward for tokens that leave the fund as discounts and return as premiums.
     #[must_use]
     pub fn hosting_pool(&self) -> Uftns {
         let left = self.in_fund.0.saturating_sub(self.most_in_fund.0).min(self.premium.0);
         let weight_left =
             u128::from(self.weight.0).saturating_mul(u128::from(left)).checked_div(u128::from(self.premium.0));
-        let gain = amount(weight_left).0.checked_div(PARTS_OF_GAIN).unwrap_or(0);
+        let gain = amount(weight_left).0.checked_div(GAIN_DIVISOR).unwrap_or(0);
         Contribution::Hosting.share_of(self.emission).min(Uftns(gain))
     }
 
-    /// A host's part of that for work of this weight, rounded down.
+    /// Returns a host's share of the hosting pool for work of this weight, rounded down.
     #[must_use]
     pub fn hosting_pay(&self, weight: Uftns) -> Uftns {
         let scaled = u128::from(self.hosting_pool().0).saturating_mul(u128::from(weight.0));

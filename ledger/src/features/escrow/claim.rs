@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::own::own_escrow;
 use super::release::{check_part, check_receipt, settle_part};
 use super::{ClaimRecord, ClaimStatus, Claimed, Escrow, EscrowStatus, TaskReceipt};
-use crate::features::governance::Office;
+use crate::features::governance::ElectedRole;
 use crate::features::market::order::settle_delivery;
 use crate::features::pricing::Price;
 use crate::features::reputation;
@@ -17,10 +17,10 @@ use crate::features::staking::{BondRecord, StakeRole};
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::rejection::Rejection;
+use crate::rejection::{Done, Missing, Owned, Rejection};
 use crate::state::decode_record;
 use crate::types::{AccountId, EscrowId, Hash, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// Reviewers of a panel.
 pub const PANEL: usize = 3;
@@ -31,31 +31,32 @@ const FROZEN_RETRY_MS: u64 = 1_000;
 /// Claims of one escrow looked at when its deadline comes: as many as it can have parts.
 const MAX_CLAIMS: usize = crate::features::escrow::MAX_PARTS as usize;
 
-/// The host of a finished part asks for its payment. Answers with a bond as host of at least the part's price / audit rate.
+/// Claims payment for a finished task part. The sender must be its host, with a host bond of at least the part's price
+/// / audit rate.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimPart {
     pub escrow: EscrowId,
-    /// What was done, by whom, at what cost in energy and carbon.
+    /// The receipt, which records the work, the agent and host, and the energy and carbon used.
     pub receipt: TaskReceipt,
 }
 
-/// The opener disputes a claim within its window and answers with a bond.
+/// Disputes a claim within its challenge window. The sender must be the escrow's opener, and posts a bond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DisputeClaim {
     pub escrow: EscrowId,
     pub part: u32,
 }
 
-/// One of the panel rules on a disputed claim.
+/// Submits a panel member's ruling on a disputed claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RuleClaim {
     pub escrow: EscrowId,
     pub part: u32,
-    /// Whether the worker is to be paid.
+    /// Whether to pay the worker.
     pub pay: bool,
 }
 
-/// A part was claimed.
+/// Payment for a task part was claimed.
 #[derive(
     Debug,
     Clone,
@@ -73,7 +74,7 @@ pub struct RuleClaim {
 pub struct PartClaimed {
     pub escrow: EscrowId,
     pub part: u32,
-    /// It may be disputed until then.
+    /// End of the challenge window.
     pub ends: TimeMs,
 }
 
@@ -95,11 +96,11 @@ pub struct PartClaimed {
 pub struct ClaimDisputed {
     pub escrow: EscrowId,
     pub part: u32,
-    /// What the opener answers with.
+    /// The bond that the opener posted.
     pub bond: Uftns,
 }
 
-/// One of a panel ruled.
+/// A panel member ruled on a claim.
 #[derive(
     Debug,
     Clone,
@@ -121,25 +122,25 @@ pub struct ClaimDisputed {
 pub struct ClaimRuled {
     pub escrow: EscrowId,
     pub part: u32,
-    /// Whether for the worker.
+    /// Whether the ruling favours the worker.
     pub pay: bool,
-    /// Whether that decided it.
+    /// Whether this ruling decided the dispute.
     pub decided: bool,
-    /// How the price came about, if that paid it.
+    /// The price breakdown, if this ruling triggered the payment.
     pub price: Option<Price>,
 }
 
 impl ClaimPart {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<PartClaimed, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PartClaimed, ExecError> {
         let report = &self.receipt.report;
         let escrow: Escrow = working.read(&Escrow::key(&self.escrow))?.ok_or(Rejection::UnknownEscrow(self.escrow))?;
         check_part(working, &escrow, self.escrow, report)?;
         if working.get(&ClaimRecord::key(&self.escrow, report.part))?.is_some() {
-            return Err(Rejection::AlreadyDone("this part was claimed".into()).into());
+            return Err(Rejection::AlreadyDone(Done::PartClaimed).into());
         }
         let host = check_receipt(working, &self.escrow, escrow.capability, &self.receipt)?;
         if host.account != call.account {
-            return Err(Rejection::NotOwner { what: "the receipt's host".into(), owner: host.account }.into());
+            return Err(Rejection::NotOwner { what: Owned::ReceiptHost, owner: host.account }.into());
         }
         let ends = file_claim(working, &self.escrow, &escrow, &call.account, Claimed::Part(*report))?;
         Ok(PartClaimed { escrow: self.escrow, part: report.part, ends })
@@ -148,16 +149,16 @@ impl ClaimPart {
 
 /// Files a claim of a worker who answers for it; gives the end of its window.
 pub(crate) fn file_claim(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &EscrowId,
     escrow: &Escrow,
     worker: &AccountId,
     claimed: Claimed,
-) -> Result<TimeMs, Stop> {
+) -> Result<TimeMs, ExecError> {
     let part = claimed.part();
     let key = ClaimRecord::key(id, part);
     if working.get(&key)?.is_some() {
-        return Err(Rejection::AlreadyDone("this part was claimed".into()).into());
+        return Err(Rejection::AlreadyDone(Done::PartClaimed).into());
     }
     check_bond(working, escrow, worker)?;
     let ends = working.now.plus_ms(working.parameter(Parameter::ChallengeMs));
@@ -184,27 +185,27 @@ pub(crate) fn file_claim(
     Ok(ends)
 }
 
-fn check_bond(working: &Working<'_>, escrow: &Escrow, host: &AccountId) -> Result<(), Stop> {
+fn check_bond(working: &WorkingState<'_>, escrow: &Escrow, host: &AccountId) -> Result<(), ExecError> {
     let needed = escrow.claim_bond(working.parameter(Parameter::AuditPpm));
     let record: BondRecord = working.read(&BondRecord::key(host))?.unwrap_or_default();
     let bonded = record.bonded.get(&StakeRole::Host).copied().unwrap_or_default();
     if bonded < needed {
-        return Err(Rejection::BondTooSmall { duty: StakeRole::Host, needed, bonded }.into());
+        return Err(Rejection::BondTooSmall { role: StakeRole::Host, needed, bonded }.into());
     }
     Ok(())
 }
 
-fn claim(working: &Working<'_>, escrow: &EscrowId, part: u32) -> Result<ClaimRecord, Stop> {
-    let unknown = || Rejection::Unknown { what: "claim".into(), id: format!("{escrow}, part {part}") };
-    Ok(working.read(&ClaimRecord::key(escrow, part))?.ok_or_else(unknown)?)
+fn claim(working: &WorkingState<'_>, escrow: &EscrowId, part: u32) -> Result<ClaimRecord, ExecError> {
+    let unknown = Rejection::Unknown(Missing::Claim { escrow: *escrow, part });
+    Ok(working.read(&ClaimRecord::key(escrow, part))?.ok_or(unknown)?)
 }
 
 impl DisputeClaim {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ClaimDisputed, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<ClaimDisputed, ExecError> {
         let escrow = own_escrow(working, call, &self.escrow)?;
         let mut record = claim(working, &self.escrow, self.part)?;
         if record.status != ClaimStatus::Open {
-            return Err(Rejection::AlreadyDone("the claim was disputed or decided".into()).into());
+            return Err(Rejection::AlreadyDone(Done::ClaimDisputed).into());
         }
         let deadline = record.effective_end(working.globals().frozen_ms_at(working.now));
         if deadline < working.now {
@@ -217,7 +218,7 @@ impl DisputeClaim {
         // A ruling time that was raised meanwhile does not outlast the escrow.
         let ruled = working.now.plus_ms(working.parameter(Parameter::RulingMs));
         record.ends = ruled.min(escrow.effective_deadline(record.frozen_ms));
-        // Drawn by the next block from the hash of this one, which nobody knew when the claim was filed.
+        // The next block draws the panel from this block's hash, which was unknown when the claim was filed.
         working.schedule(working.now.plus_ms(1), &Due::DrawPanel(self.escrow, self.part));
         working.schedule(record.ends, &Due::ClaimEnds(self.escrow, self.part));
         let bond = record.bond;
@@ -227,16 +228,16 @@ impl DisputeClaim {
 }
 
 impl RuleClaim {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ClaimRuled, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<ClaimRuled, ExecError> {
         let mut record = claim(working, &self.escrow, self.part)?;
         if record.status != ClaimStatus::Disputed {
-            return Err(Rejection::AlreadyDone("the claim is undisputed or was decided".into()).into());
+            return Err(Rejection::AlreadyDone(Done::DisputeClosed).into());
         }
         if !record.panel.contains(&call.account) {
             return Err(Rejection::NotDrawn(call.account).into());
         }
         if record.for_worker.contains(&call.account) || record.for_opener.contains(&call.account) {
-            return Err(Rejection::AlreadyDone("this reviewer ruled".into()).into());
+            return Err(Rejection::AlreadyDone(Done::RulingGiven).into());
         }
         let side = if self.pay { &mut record.for_worker } else { &mut record.for_opener };
         side.push(call.account);
@@ -255,17 +256,17 @@ impl RuleClaim {
 
 /// Draws the panel: reviewers in office but opener and worker, by lot from the hash of the block before.
 pub(crate) fn draw_panel(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &EscrowId,
     part: u32,
     events: &mut Vec<DueEvent>,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let mut record = claim(working, id, part)?;
     if record.status != ClaimStatus::Disputed || !record.panel.is_empty() {
         return Ok(());
     }
     let escrow: Escrow = working.must_read(&Escrow::key(id))?;
-    let mut pool = working.holders(Office::Reviewer)?;
+    let mut pool = working.holders(ElectedRole::Reviewer)?;
     pool.retain(|reviewer| *reviewer != escrow.opener && *reviewer != record.worker);
     for seat in 0..PANEL {
         let lot = Hash::derive(
@@ -282,8 +283,14 @@ pub(crate) fn draw_panel(
     Ok(())
 }
 
-/// The end of a claim's phase: what nobody disputed is paid; what nobody ruled on is not, and the opener's bond comes back.
-pub(crate) fn end(working: &mut Working<'_>, id: &EscrowId, part: u32, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Ends a claim's current phase. An undisputed claim is paid. An undecided dispute lapses unpaid, and the opener's bond
+/// is refunded.
+pub(crate) fn end(
+    working: &mut WorkingState<'_>,
+    id: &EscrowId,
+    part: u32,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let record = claim(working, id, part)?;
     if !record.is_open() {
         return Ok(());
@@ -311,7 +318,11 @@ pub(crate) fn end(working: &mut Working<'_>, id: &EscrowId, part: u32, events: &
 }
 
 /// Decides every claim of an escrow whose deadline has come, before the rest goes back.
-pub(crate) fn end_all(working: &mut Working<'_>, id: &EscrowId, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+pub(crate) fn end_all(
+    working: &mut WorkingState<'_>,
+    id: &EscrowId,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let prefix = ClaimRecord::keys_of(id);
     let mut parts = Vec::new();
     for (key, value) in working.scan(&prefix, MAX_CLAIMS)? {
@@ -327,7 +338,12 @@ pub(crate) fn end_all(working: &mut Working<'_>, id: &EscrowId, events: &mut Vec
 }
 
 /// Pays the part, unless the opener did so meanwhile; the bond of a dispute that was lost goes to the worker.
-fn pay(working: &mut Working<'_>, id: &EscrowId, part: u32, mut record: ClaimRecord) -> Result<Option<Price>, Stop> {
+fn pay(
+    working: &mut WorkingState<'_>,
+    id: &EscrowId,
+    part: u32,
+    mut record: ClaimRecord,
+) -> Result<Option<Price>, ExecError> {
     let bond = std::mem::take(&mut record.bond);
     working.unlock(&record.worker, bond)?;
     record.status = ClaimStatus::Paid;
@@ -345,19 +361,19 @@ fn pay(working: &mut Working<'_>, id: &EscrowId, part: u32, mut record: ClaimRec
 
 /// Leaves the part to the opener. A claim that reviewers refused was a false receipt: it costs the worker's bond.
 fn refuse(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &EscrowId,
     part: u32,
     mut record: ClaimRecord,
     proven: bool,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let escrow: Escrow = working.must_read(&Escrow::key(id))?;
     let bond = std::mem::take(&mut record.bond);
     working.unlock(&escrow.opener, bond)?;
     record.status = ClaimStatus::Refused;
     working.write(ClaimRecord::key(id, part), &record);
     if proven {
-        working.judge(&record.worker, reputation::REFUSED, id)?;
+        working.adjust_reputation(&record.worker, reputation::REFUSED, id)?;
         let share = working.parameter(Parameter::SlashPpm);
         // Nothing when others have slashed it to nothing before.
         penalize(working, &record.worker, StakeRole::Host, share, &escrow.opener)?;

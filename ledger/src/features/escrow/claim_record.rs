@@ -8,26 +8,26 @@ use super::TaskReport;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, Hash, TimeMs, Uftns};
 
-/// A claim from its filing to its end.
+/// A worker's claim for payment from an escrow.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimRecord {
-    /// Who is paid when it stands.
+    /// The account that is paid if the claim succeeds.
     pub worker: AccountId,
-    /// What was done.
+    /// The work or delivery being claimed.
     pub claimed: Claimed,
-    /// Until then the opener may dispute it; afterwards, or once disputed: until then it is ruled on.
+    /// End of the challenge window or, once the claim is disputed, the deadline for rulings.
     pub ends: TimeMs,
-    /// How long everything had been frozen when `ends` was set; its clock stands still meanwhile.
+    /// Total time the network had been frozen when `ends` was set. Later freezes extend the deadline.
     pub frozen_ms: u64,
-    /// Where it stands.
+    /// The status of the claim.
     pub status: ClaimStatus,
-    /// The opener's, while disputed; else nothing.
+    /// The opener's bond while the claim is disputed, otherwise zero.
     pub bond: Uftns,
-    /// Reviewers drawn by lot.
+    /// The randomly drawn reviewers.
     pub panel: Vec<AccountId>,
-    /// Those of the panel who ruled that it is paid.
+    /// Panel members who ruled for the worker.
     pub for_worker: Vec<AccountId>,
-    /// Those who ruled that it is not.
+    /// Panel members who ruled for the opener.
     pub for_opener: Vec<AccountId>,
 }
 
@@ -45,13 +45,13 @@ impl ClaimRecord {
     }
 }
 
-/// What is claimed to be done.
+/// The subject of a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Claimed {
-    /// A part of a task, as host and agent signed.
+    /// A task part, as signed by the host and the agent.
     Part(TaskReport),
-    /// Content that was ordered was handed over.
+    /// The delivery of ordered content.
     Delivery(Hash),
 }
 
@@ -66,17 +66,17 @@ impl Claimed {
     }
 }
 
-/// Where a claim stands.
+/// The status of the claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ClaimStatus {
-    /// May be disputed.
+    /// The claim can still be disputed.
     Open,
-    /// Waits for its panel's ruling.
+    /// The claim is disputed and awaits the panel's ruling.
     Disputed,
-    /// Its part was paid.
+    /// The claimed part was paid.
     Paid,
-    /// It was not; only the opener can still pay the part.
+    /// The claim was rejected or lapsed. Only the opener can still pay for the part.
     Refused,
 }
 

@@ -1,4 +1,4 @@
-//! Escrows: payments locked for tasks, released part by part, claimed, disputed and ruled on.
+//! Escrows: funds locked for a task and released per part, with claims and disputes.
 
 pub(crate) mod cancel;
 pub(crate) mod claim;

@@ -1,4 +1,4 @@
-//! Locking the payment of a task.
+//! Opening and refunding escrows.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -11,31 +11,32 @@ use crate::features::market::order::order_closed;
 use crate::features::quota;
 use crate::outcome::DueEvent;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Rejection, within};
 use crate::types::{Capabilities, EscrowId, Hash, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Locks `parts` times (`amount_per_part` + `reserve_per_part`). The escrow is named by this transaction's id.
+/// Opens an escrow that locks `parts` times (`amount_per_part` + `reserve_per_part`). The escrow id is this
+/// transaction's id.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowOpen {
-    /// Names the task among its opener's; receipts repeat it.
+    /// Task id, chosen by the opener. Receipts must carry the same id.
     pub task: Hash,
-    /// Hash of the wasm module that runs.
+    /// Hash of the WebAssembly module to run.
     pub module: Hash,
-    /// What its agents must be able to do, one capability; the price of a unit is that of this capability.
+    /// The agent capability required by the task. Exactly one must be set. It determines the unit price.
     pub capability: Capabilities,
-    /// Pieces that are done and paid one by one.
+    /// Number of parts. Each part is executed and paid separately.
     pub parts: u32,
-    /// The most a worker is paid for one part.
+    /// Maximum payment to a worker for one part.
     pub amount_per_part: Uftns,
-    /// Held for the carbon charge, the premium and the royalty of one part; refused when it cannot hold what is to be expected
-    /// ([`crate::query::needed_reserve`]). A part whose footprint it cannot pay for is not paid at all.
+    /// Reserve for one part's carbon charge, premium and royalty. Rejected if below the expected charges
+    /// ([`crate::query::needed_reserve`]). A part whose carbon charge exceeds the reserve is not paid.
     pub reserve_per_part: Uftns,
-    /// What is not released by this block time goes back to the opener by itself.
+    /// Block time at which unreleased funds are automatically refunded to the opener.
     pub release_deadline: TimeMs,
 }
 
-/// Money was locked.
+/// An escrow was opened.
 #[derive(
     Debug,
     Clone,
@@ -56,15 +57,15 @@ pub struct EscrowOpened {
 }
 
 impl EscrowOpen {
-    /// What is locked in all; nothing when it does not fit.
+    /// Returns the total amount to lock, or `None` on overflow.
     #[must_use]
     pub fn total(&self) -> Option<Uftns> {
         self.amount_per_part.checked_add(self.reserve_per_part)?.checked_mul(u64::from(self.parts))
     }
 
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<EscrowOpened, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<EscrowOpened, ExecError> {
         self.capability.must_be_one()?;
-        within("parts", u64::from(self.parts), 1, u64::from(MAX_PARTS))?;
+        within(Field::Parts, u64::from(self.parts), 1, u64::from(MAX_PARTS))?;
         if self.amount_per_part.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
@@ -104,8 +105,12 @@ impl EscrowOpen {
     }
 }
 
-/// Returns the rest of an escrow at its deadline, which moves by as long as everything was frozen.
-pub(crate) fn refund(working: &mut Working<'_>, id: &EscrowId, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Refunds an escrow's remaining funds at its deadline. Time spent in a global freeze extends the deadline.
+pub(crate) fn refund(
+    working: &mut WorkingState<'_>,
+    id: &EscrowId,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let key = Escrow::key(id);
     let mut escrow: Escrow = working.must_read(&key)?;
     if escrow.status != EscrowStatus::Open {
@@ -118,11 +123,11 @@ pub(crate) fn refund(working: &mut Working<'_>, id: &EscrowId, events: &mut Vec<
         return Ok(());
     }
     if globals.frozen_since.is_some() {
-        // Its clock stands still right at its end: look again a second later.
+        // The deadline is paused during a global freeze. Check again in a second.
         working.schedule(working.now.plus_ms(1_000), &Due::EscrowDeadline(*id));
         return Ok(());
     }
-    // What workers have claimed is decided first.
+    // Settle pending worker claims first.
     claim::end_all(working, id, events)?;
     escrow = working.must_read(&key)?;
     if escrow.status != EscrowStatus::Open {

@@ -1,4 +1,4 @@
-//! Escrows.
+//! The escrow record.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -10,39 +10,40 @@ use crate::state::keyspace;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
 
-/// Parts of one task, at most.
+/// Maximum number of parts in a task.
 pub const MAX_PARTS: u32 = 4_096;
-/// The longest an escrow stays open: a year. No money is stuck for ever.
+/// Maximum lifetime of an escrow: one year, so that funds are never locked indefinitely.
 pub const MAX_ESCROW_MS: u64 = 365 * 24 * 3_600 * 1_000;
 
-/// Money locked for a task.
+/// Funds locked for a task.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Escrow {
-    /// Who pays and accepts.
+    /// The account that funds the escrow and accepts results.
     pub opener: AccountId,
     pub task: Hash,
     pub module: Hash,
-    /// What its agents must be able to do.
+    /// The agent capability required by the task.
     pub capability: Capabilities,
-    /// Its parts.
+    /// Number of parts.
     pub parts: u32,
-    /// The most a worker is paid for one part.
+    /// Maximum payment to a worker for one part.
     pub amount_per_part: Uftns,
-    /// Held for carbon and premium of one part.
+    /// Reserve for one part's carbon charge, premium and royalty.
     pub reserve_per_part: Uftns,
-    /// What these are counted with.
+    /// The rates for the carbon charge, premium and royalty, fixed when the escrow was opened.
     pub terms: ChargeTerms,
-    /// What is still locked.
+    /// The amount still locked.
     pub locked: Uftns,
-    /// Which parts were released: bit `part % 8` of byte `part / 8`.
+    /// Bitmap of released parts: bit `part % 8` of byte `part / 8`.
     pub released: Vec<u8>,
-    /// How many were.
+    /// Number of released parts.
     pub released_parts: u32,
-    /// When the rest goes back.
+    /// Time at which the remaining funds are refunded.
     pub release_deadline: TimeMs,
-    /// How long everything had been frozen when it was opened; its clock stands still meanwhile.
+    /// Total time that the mesh had spent in global freezes when the escrow was opened. Only later freezes extend the
+    /// deadline.
     pub frozen_ms_at_open: u64,
-    /// Where it stands.
+    /// The current status.
     pub status: EscrowStatus,
 }
 
@@ -52,37 +53,38 @@ impl Escrow {
     }
 }
 
-/// Where an escrow stands.
+/// The status of an escrow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EscrowStatus {
-    /// Parts remain.
+    /// Some parts have not been released yet.
     Open,
     /// Every part was released.
     Settled,
-    /// Its deadline came; the rest went back.
+    /// The deadline passed and the remaining funds were refunded.
     Refunded,
 }
 
 impl Escrow {
-    /// Whether a part was released.
+    /// Returns whether a part has been released.
     #[must_use]
     pub fn is_released(&self, part: u32) -> bool {
         let byte = usize::try_from(part >> 3).ok().and_then(|at| self.released.get(at));
         byte.is_some_and(|byte| byte & (1 << (part & 7)) != 0)
     }
 
-    /// What a host must have bonded to claim a part: whoever is checked only now and then answers for all the times it was not.
+    /// Returns the minimum stake for claiming a part: the part's price divided by the audit rate. Only a sample of
+    /// parts is audited, so the stake must also cover undetected false claims.
     #[must_use]
     pub fn claim_bond(&self, audit_ppm: u64) -> Uftns {
         let needed = u128::from(self.amount_per_part.0).saturating_mul(1_000_000).div_ceil(audit_ppm.max(1).into());
         Uftns(u64::try_from(needed).unwrap_or(u64::MAX))
     }
 
-    /// Refuses to pay for a part with a footprint whose charge the reserve does not hold.
+    /// Checks that the reserve covers the charges for a part with this footprint.
     ///
     /// # Errors
-    /// [`Rejection::ReserveShort`], with the reserve that would be needed.
+    /// Returns [`Rejection::ReserveShort`] with the required reserve.
     pub fn must_cover(&self, carbon_ug: u64) -> Result<(), Rejection> {
         self.terms.must_cover(self.amount_per_part, self.reserve_per_part, carbon_ug)
     }
@@ -94,7 +96,7 @@ impl Escrow {
         }
     }
 
-    /// When the rest goes back, given how long everything has been frozen so far.
+    /// Returns the deadline, extended by global freezes. `frozen_ms` is the cumulative freeze time so far.
     #[must_use]
     pub const fn effective_deadline(&self, frozen_ms: u64) -> TimeMs {
         self.release_deadline.plus_ms(frozen_ms.saturating_sub(self.frozen_ms_at_open))

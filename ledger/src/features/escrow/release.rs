@@ -1,4 +1,4 @@
-//! Paying one part of a task.
+//! Releasing the payment for one part of a task.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,7 +8,7 @@ use super::own::own_escrow;
 use super::{Escrow, EscrowStatus, TaskReceipt, TaskReport, carbon_ug, task_units};
 use crate::features::auction::calibration;
 use crate::features::auction::operations::check_winner;
-use crate::features::carbon::report_intensity::{in_force, least_believed};
+use crate::features::carbon::report_intensity::{in_force, min_accepted_intensity};
 use crate::features::carbon::retirement::withhold;
 use crate::features::content::royalty::{royalty_ppm, worked};
 use crate::features::emission::count_work;
@@ -21,14 +21,15 @@ use crate::features::topology::{AgentRecord, NodeRecord};
 use crate::features::{quota, reputation};
 use crate::parameters::Parameter;
 use crate::rejection::Rejection;
-use crate::types::{AccountId, Capabilities, ClusterId, EscrowId, Hash, Scope, Uftns, period_of};
-use crate::working::{Call, Stop, Working};
+use crate::types::{AccountId, Capabilities, ClusterId, EscrowId, Scope, Uftns, period_of};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// The opener accepts one part: its worker is paid, its carbon charged, the rest returned.
+/// Accepts one part of a task. The sender must be the escrow's opener. Pays the worker and the carbon charge, and
+/// refunds the rest of the part's funds.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowRelease {
     pub escrow: EscrowId,
-    /// What was done, by whom, at what cost in energy and carbon.
+    /// The signed report of the work, including its energy use and footprint.
     pub receipt: TaskReceipt,
 }
 
@@ -47,22 +48,22 @@ pub struct EscrowRelease {
     JsonSchema,
 )]
 #[error(
-    "part {part} paid: {} to {worker}, {} for carbon, {}{} in all, {returned} returned",
+    "part {part} paid: {} to {worker}, {} for carbon, {}{} in total, {returned} returned",
     price.payout(), price.carbon, price.extras(), price.total
 )]
 pub struct PartReleased {
     pub escrow: EscrowId,
     pub part: u32,
-    /// Who was paid.
+    /// The account that was paid.
     pub worker: AccountId,
-    /// How the price came about.
+    /// The price breakdown.
     pub price: Price,
-    /// What went back to the opener.
+    /// The amount refunded to the opener.
     pub returned: Uftns,
 }
 
 impl EscrowRelease {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<PartReleased, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PartReleased, ExecError> {
         let report = &self.receipt.report;
         let escrow = own_escrow(working, call, &self.escrow)?;
         check_part(working, &escrow, self.escrow, report)?;
@@ -72,19 +73,19 @@ impl EscrowRelease {
     }
 }
 
-/// Pays one part out of its escrow: the worker, the pools, the opener.
+/// Distributes one part's funds to the worker, the pools and the opener.
 pub(crate) fn settle_part(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: &EscrowId,
     mut escrow: Escrow,
     report: &TaskReport,
     worker: &AccountId,
-) -> Result<(Price, Uftns), Stop> {
+) -> Result<(Price, Uftns), ExecError> {
     let order = order_of(working, id)?;
     let units = task_units(report.fuel);
     let unit_price = use_capability(working, &escrow, report)?;
     let work = match order {
-        // What is ordered costs what was listed, whatever it takes; no quota is used up for it.
+        // A market order costs the listed price regardless of fuel, and uses no quota.
         Some(_) => Work { units: escrow.amount_per_part.0, unit_price: UFTNS, covered_units: 0 },
         None => Work { units, unit_price, covered_units: quota::cover(working, id, &escrow, units)? },
     };
@@ -100,7 +101,7 @@ pub(crate) fn settle_part(
     count_work(working, worker, &price)?;
     working.credit(&escrow.opener, returned)?;
     worked(working, &report.module, &escrow.opener, price.royalty)?;
-    working.judge(worker, reputation::PAID, id)?;
+    working.adjust_reputation(worker, reputation::PAID, id)?;
     escrow.locked = escrow.locked.checked_sub(limit).ok_or(Rejection::AmountOverflow)?;
     escrow.mark_released(report.part);
     if escrow.released_parts == escrow.parts {
@@ -118,13 +119,13 @@ pub(crate) fn settle_part(
     Ok((price, returned))
 }
 
-/// Checks a receipt against the registered agent, its host and its place; gives the host.
+/// Validates a receipt against the registered agent, its host and the host's region. Returns the host.
 pub(crate) fn check_receipt(
-    working: &Working<'_>,
+    working: &WorkingState<'_>,
     escrow: &EscrowId,
     capability: Capabilities,
     receipt: &TaskReceipt,
-) -> Result<NodeRecord, Stop> {
+) -> Result<NodeRecord, ExecError> {
     let report = &receipt.report;
     let agent: AgentRecord =
         working.read(&AgentRecord::key(report.agent))?.ok_or(Rejection::UnknownAgent(report.agent))?;
@@ -139,12 +140,12 @@ pub(crate) fn check_receipt(
     check_seller(working, escrow, &host, agent.id)?;
     check_thawed(working, &agent)?;
     if !receipt.is_signed_by_host(&host.host_key, &working.chain.context) {
-        return Err(Rejection::ReceiptSignature("host".into()).into());
+        return Err(Rejection::BadHostSignature.into());
     }
     if !receipt.is_signed_by_agent(&agent.key, &working.chain.context) {
-        return Err(Rejection::ReceiptSignature("agent".into()).into());
+        return Err(Rejection::BadAgentSignature.into());
     }
-    let min = least_believed(in_force(working, host.region)?);
+    let min = min_accepted_intensity(in_force(working, host.region)?);
     if report.intensity_mg_per_kwh < min {
         return Err(Rejection::IntensityTooLow { found: report.intensity_mg_per_kwh, min }.into());
     }
@@ -160,9 +161,9 @@ pub(crate) fn check_receipt(
     Ok(host)
 }
 
-/// Checks that an escrow still pays the part a report is about.
+/// Checks that the escrow can still pay for the reported part.
 pub(crate) fn check_part(
-    working: &Working<'_>,
+    working: &WorkingState<'_>,
     escrow: &Escrow,
     id: EscrowId,
     report: &TaskReport,
@@ -174,14 +175,12 @@ pub(crate) fn check_part(
     if deadline < working.now {
         return Err(Rejection::DeadlinePassed { deadline, time: working.now });
     }
-    let same = |field: &str, found: Hash, expected: Hash| {
-        if found == expected {
-            return Ok(());
-        }
-        Err(Rejection::ReceiptMismatch { field: field.into(), found, expected })
-    };
-    same("task", report.task, escrow.task)?;
-    same("module", report.module, escrow.module)?;
+    if report.task != escrow.task {
+        return Err(Rejection::WrongTask { found: report.task, expected: escrow.task });
+    }
+    if report.module != escrow.module {
+        return Err(Rejection::WrongModule { found: report.module, expected: escrow.module });
+    }
     if report.part >= escrow.parts {
         return Err(Rejection::UnknownPart { part: report.part, parts: escrow.parts });
     }
@@ -194,8 +193,8 @@ pub(crate) fn check_part(
     escrow.must_cover(report.carbon_ug)
 }
 
-/// Frozen agents finish nothing.
-fn check_thawed(working: &Working<'_>, agent: &AgentRecord) -> Result<(), Stop> {
+/// Rejects the work if the agent, its cluster or its sector is frozen.
+fn check_thawed(working: &WorkingState<'_>, agent: &AgentRecord) -> Result<(), ExecError> {
     let ClusterId { sector, .. } = agent.cluster;
     for scope in [Scope::Sector(sector), Scope::Cluster(agent.cluster), Scope::Agent(agent.id)] {
         if let Some(freeze) = working.read::<FreezeRecord>(&FreezeRecord::key(&scope))? {
@@ -205,8 +204,8 @@ fn check_thawed(working: &Working<'_>, agent: &AgentRecord) -> Result<(), Stop> 
     Ok(())
 }
 
-/// What a unit costs the opener now; what is used is counted for the prices to come.
-fn use_capability(working: &mut Working<'_>, escrow: &Escrow, report: &TaskReport) -> Result<u64, Stop> {
+/// Returns the current unit price for the escrow's opener, and records the usage for future price adjustments.
+fn use_capability(working: &mut WorkingState<'_>, escrow: &Escrow, report: &TaskReport) -> Result<u64, ExecError> {
     let units = task_units(report.fuel);
     let mut capability = capability_now(working, escrow.capability)?;
     let key = VolumeRecord::key(&escrow.opener);
@@ -219,15 +218,15 @@ fn use_capability(working: &mut Working<'_>, escrow: &Escrow, report: &TaskRepor
     Ok(price)
 }
 
-/// What discounts for its region may still take off an account's work in the running period: whoever is requester and worker in one
-/// person must not empty the fund.
-fn allowance(working: &Working<'_>, id: &AccountId) -> Result<Uftns, Stop> {
+/// Returns the account's remaining allowance of regional discounts for this period. Without this cap, a requester could
+/// drain the access fund by paying itself for work.
+fn allowance(working: &WorkingState<'_>, id: &AccountId) -> Result<Uftns, ExecError> {
     let volume: Option<VolumeRecord> = working.read(&VolumeRecord::key(id))?;
     let taken = volume.unwrap_or_default().in_period(period_of(working.now)).discounted;
     Ok(Uftns(working.parameter(Parameter::AccessAllowance).saturating_sub(taken.0)))
 }
 
-fn count_discount(working: &mut Working<'_>, id: &AccountId, discount: Uftns) -> Result<(), Stop> {
+fn count_discount(working: &mut WorkingState<'_>, id: &AccountId, discount: Uftns) -> Result<(), ExecError> {
     if discount.is_zero() {
         return Ok(());
     }
@@ -239,7 +238,7 @@ fn count_discount(working: &mut Working<'_>, id: &AccountId, discount: Uftns) ->
     Ok(())
 }
 
-/// What a part's base is counted from.
+/// Inputs to a part's base price.
 struct Work {
     units: u64,
     /// In millionths of a uFTNS.
@@ -247,10 +246,10 @@ struct Work {
     covered_units: u64,
 }
 
-/// A uFTNS in the unit of prices.
+/// One uFTNS in price units (millionths of a uFTNS).
 const UFTNS: u64 = 1_000_000;
 
-fn price_of(working: &Working<'_>, escrow: &Escrow, report: &TaskReport, work: &Work) -> Result<Price, Stop> {
+fn price_of(working: &WorkingState<'_>, escrow: &Escrow, report: &TaskReport, work: &Work) -> Result<Price, ExecError> {
     let totals = working.globals().totals;
     let limit = escrow.amount_per_part.checked_add(escrow.reserve_per_part).ok_or(Rejection::AmountOverflow)?;
     let input = PriceInput {
@@ -271,13 +270,13 @@ fn price_of(working: &Working<'_>, escrow: &Escrow, report: &TaskReport, work: &
     Ok(price(&input, &working.chain.parameters))
 }
 
-/// Moves a part's money out of the escrow and between the pools; what goes to accounts is credited by the caller.
-fn settle_pools(working: &mut Working<'_>, limit: Uftns, price: &Price) -> Result<(), Rejection> {
+/// Updates the running totals of escrows, pools and treasury for one paid part. The caller credits the accounts.
+fn settle_pools(working: &mut WorkingState<'_>, limit: Uftns, price: &Price) -> Result<(), Rejection> {
     let totals = &mut working.globals_mut().totals;
     let moved = |pool: Uftns, taken: Uftns, added: Uftns| {
         pool.checked_sub(taken).and_then(|rest| rest.checked_add(added)).ok_or(Rejection::AmountOverflow)
     };
-    // A royalty stays set aside, now for the content's owners.
+    // The royalty remains in the locked total until the content's owners collect it.
     totals.escrows = moved(totals.escrows, limit, price.royalty)?;
     totals.access_fund = moved(totals.access_fund, price.discount, price.premium)?;
     totals.carbon_pool = moved(totals.carbon_pool, price.green, price.carbon)?;

@@ -1,19 +1,19 @@
-//! Whether what is set aside beside a price covers the charges there may be.
+//! Validation of an escrow's reserve for charges.
 
 use crate::features::content::ContentRecord;
 use crate::features::pricing::ChargeTerms;
 use crate::rejection::Rejection;
 use crate::types::{AccountId, Hash, Uftns};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Refuses a reserve that cannot hold what a part may be charged; gives the terms its charges are counted with.
+/// Rejects a reserve that cannot cover a part's expected charges. Returns the rates for those charges.
 pub(crate) fn check_reserve(
-    working: &Working<'_>,
+    working: &WorkingState<'_>,
     account: &AccountId,
     price: Uftns,
     reserved: Uftns,
     module: &Hash,
-) -> Result<ChargeTerms, Stop> {
+) -> Result<ChargeTerms, ExecError> {
     let content: Option<ContentRecord> = working.read(&ContentRecord::key(module))?;
     let parameters = &working.chain.parameters;
     let terms = ChargeTerms::now(parameters, working.has_access(account)?, content.as_ref());

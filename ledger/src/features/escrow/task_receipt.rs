@@ -1,4 +1,4 @@
-//! Receipts of work.
+//! Task receipts: signed reports of completed work.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -12,7 +12,7 @@ use crate::types::{AgentId, Hash, NodeId};
 /// Metered fuel in one unit of work.
 pub const FUEL_PER_UNIT: u64 = 1_000_000;
 
-/// Where the energy figure comes from, best first.
+/// Methods of determining energy use, from most to least accurate.
 #[derive(
     Debug,
     Clone,
@@ -29,28 +29,28 @@ pub const FUEL_PER_UNIT: u64 = 1_000_000;
 )]
 #[serde(rename_all = "snake_case")]
 pub enum EnergyMethod {
-    /// Read from the processor's counters.
+    /// Read from the CPU's RAPL energy counters.
     Rapl,
-    /// Metered fuel times the host's calibrated energy per fuel.
+    /// Metered fuel times the host's calibrated energy per unit of fuel.
     Fuel,
-    /// Default of the agent's class.
+    /// The default for the agent's class.
     ClassDefault,
 }
 
-/// What a host and its agent state about one part of a task; both sign these bytes.
+/// A report on one part of a task. The host and the agent both sign it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TaskReport {
-    /// The task, as the escrow names it.
+    /// The task id from the escrow.
     pub task: Hash,
-    /// Which part, from 0.
+    /// Zero-based index of the part.
     pub part: u32,
     /// Hash of the module that ran.
     pub module: Hash,
-    /// Hash of its input.
+    /// Hash of the part's input.
     pub input: Hash,
-    /// Hash of its output.
+    /// Hash of the part's output.
     pub output: Hash,
-    /// 0 when it succeeded; nothing else is paid.
+    /// Exit code. The part is paid only if it is 0 (success).
     pub exit_code: i32,
     /// Metered fuel.
     pub fuel: u64,
@@ -60,39 +60,40 @@ pub struct TaskReport {
     pub peak_memory_bytes: u64,
     /// Energy in millijoules.
     pub energy_mj: u64,
-    /// Where that figure comes from.
+    /// The method used to determine the energy use.
     pub energy_method: EnergyMethod,
-    /// Carbon intensity of the host's grid, milligrams of CO2e a kilowatt-hour.
+    /// Carbon intensity of the host's grid, in milligrams of CO2e per kilowatt-hour.
     pub intensity_mg_per_kwh: u64,
-    /// Share of the energy that is on-site or contracted renewable, parts per million; at most what is attested for the node.
+    /// Share of the energy from on-site or contracted renewables, in parts per million. Must not exceed the node's
+    /// attested share.
     pub renewable_ppm: u32,
     /// Footprint in micrograms of CO2e, see [`carbon_ug`].
     pub carbon_ug: u64,
-    /// The host.
+    /// The node that ran the part.
     pub host: NodeId,
-    /// The agent.
+    /// The agent that ran the part.
     pub agent: AgentId,
 }
 
-/// A report with both signatures.
+/// A task report signed by the host and the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TaskReceipt {
-    /// What is stated.
+    /// The signed report.
     pub report: TaskReport,
-    /// By the host key of the node.
+    /// Signature by the node's host key.
     pub host_signature: Signature,
-    /// By the key of the agent.
+    /// Signature by the agent's key.
     pub agent_signature: Signature,
 }
 
 impl TaskReport {
-    /// What host and agent sign.
+    /// Returns the hash that the host and the agent sign.
     #[must_use]
     pub fn signing_hash(&self, context: &ChainContext) -> Hash {
         signing_hash(Domain::TaskReceipt, context, &encode(self))
     }
 
-    /// Signs as host and as agent.
+    /// Signs the report with the host key and the agent key.
     #[must_use]
     pub fn sign(self, context: &ChainContext, host: &SecretKey, agent: &SecretKey) -> TaskReceipt {
         let message = self.signing_hash(context);
@@ -105,21 +106,23 @@ impl TaskReport {
 }
 
 impl TaskReceipt {
-    /// Whether the host signed.
+    /// Returns whether the host signature is valid for `key`.
     #[must_use]
     pub fn is_signed_by_host(&self, key: &PublicKey, context: &ChainContext) -> bool {
         verify(key, self.report.signing_hash(context).as_bytes(), &self.host_signature)
     }
 
-    /// Whether the agent signed.
+    /// Returns whether the agent signature is valid for `key`.
     #[must_use]
     pub fn is_signed_by_agent(&self, key: &PublicKey, context: &ChainContext) -> bool {
         verify(key, self.report.signing_hash(context).as_bytes(), &self.agent_signature)
     }
 }
 
-/// Footprint in micrograms, rounded up: energy x intensity x (1 - renewable) / 3.6e6
-/// (a kilowatt-hour is 3.6e9 mJ, a milligram 1,000 ug). Nothing when it does not fit or the share exceeds 1.
+/// Returns the carbon footprint in micrograms, rounded up.
+///
+/// The formula is energy x intensity x (1 - renewable share) / 3.6e6. The divisor converts the units: 1 kWh is 3.6e9
+/// mJ, and 1 mg is 1,000 ug. Returns `None` on overflow or if the renewable share exceeds 1.
 #[must_use]
 pub fn carbon_ug(energy_mj: u64, intensity_mg_per_kwh: u64, renewable_ppm: u32) -> Option<u64> {
     let rest_ppm = 1_000_000_u32.checked_sub(renewable_ppm)?;
@@ -128,7 +131,7 @@ pub fn carbon_ug(energy_mj: u64, intensity_mg_per_kwh: u64, renewable_ppm: u32) 
     u64::try_from(scaled.div_ceil(3_600_000_000_000)).ok()
 }
 
-/// Units of work in so much fuel, rounded up, at least 1.
+/// Converts fuel to units of work, rounded up and at least 1.
 #[must_use]
 pub const fn task_units(fuel: u64) -> u64 {
     let units = fuel.div_ceil(FUEL_PER_UNIT);

@@ -1,8 +1,8 @@
-//! Freezes and thaws of parts of the mesh.
+//! Freezing and thawing the mesh, or a sector, cluster or agent.
 
+mod command;
 pub(crate) mod operations;
-mod order;
 mod record;
 
-pub use order::{FreezeOrder, OrderError, verify_order};
+pub use command::{FreezeCommand, FreezeCommandError, verify_freeze_command};
 pub use record::FreezeRecord;

@@ -1,4 +1,4 @@
-//! Freezes and thaws: signed by operators, effective when received, recorded on the ledger.
+//! Freeze and thaw operations. Operators sign them, nodes apply them on receipt, and the ledger records them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,32 +8,32 @@ use super::FreezeRecord;
 use crate::features::topology::{AgentRecord, ClusterRecord, SectorRecord};
 use crate::outcome::DueEvent;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Rejection, within};
 use crate::types::{Scope, TimeMs};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Bytes of a reason, at most.
+/// Maximum length of a reason, in bytes.
 pub const MAX_REASON_BYTES: usize = 256;
-/// The longest a freeze lasts: 72 h.
+/// Maximum duration of a freeze: 72 hours.
 pub const MAX_FREEZE_MS: u64 = 72 * 3_600 * 1_000;
 
-/// Stops a part of the mesh until a time.
+/// Freezes a part of the mesh until a given time.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Freeze {
-    /// What stops.
+    /// The part of the mesh to freeze.
     pub scope: Scope,
-    /// Why, 1 to [`MAX_REASON_BYTES`].
+    /// The reason, 1 to [`MAX_REASON_BYTES`] bytes.
     pub reason: String,
-    /// Ends by itself; at most [`MAX_FREEZE_MS`] after the block it is recorded in.
+    /// Time at which the freeze expires. At most [`MAX_FREEZE_MS`] after the block that records it.
     pub until: TimeMs,
 }
 
-/// Lifts the freeze of exactly this scope.
+/// Lifts a freeze. The scope must exactly match the frozen scope.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Thaw {
-    /// As it was frozen.
+    /// The scope, exactly as it was frozen.
     pub scope: Scope,
-    /// Why, 1 to [`MAX_REASON_BYTES`].
+    /// The reason, 1 to [`MAX_REASON_BYTES`] bytes.
     pub reason: String,
 }
 
@@ -54,7 +54,7 @@ pub struct Thaw {
 #[error("{scope} frozen until {until}")]
 pub struct Frozen {
     pub scope: Scope,
-    /// Until when.
+    /// Time at which the freeze expires.
     pub until: TimeMs,
 }
 
@@ -78,8 +78,8 @@ pub struct Thawed {
 }
 
 impl Freeze {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Frozen, Stop> {
-        check_order(working, call, &self.reason)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Frozen, ExecError> {
+        check_command(working, call, &self.reason)?;
         check_scope(working, &self.scope)?;
         let (deadline, time, latest) = (self.until, working.now, working.now.plus_ms(MAX_FREEZE_MS));
         if deadline <= time {
@@ -103,8 +103,8 @@ impl Freeze {
 }
 
 impl Thaw {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Thawed, Stop> {
-        check_order(working, call, &self.reason)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Thawed, ExecError> {
+        check_command(working, call, &self.reason)?;
         if working.get(&FreezeRecord::key(&self.scope))?.is_none() {
             return Err(Rejection::NotFrozen(self.scope).into());
         }
@@ -113,8 +113,12 @@ impl Thaw {
     }
 }
 
-/// Ends a freeze whose time is over; one that was renewed meanwhile stays.
-pub(crate) fn expire(working: &mut Working<'_>, scope: &Scope, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Lifts an expired freeze, unless it has been renewed.
+pub(crate) fn expire(
+    working: &mut WorkingState<'_>,
+    scope: &Scope,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let freeze: Option<FreezeRecord> = working.read(&FreezeRecord::key(scope))?;
     if freeze.is_some_and(|freeze| freeze.until <= working.now) {
         lift(working, scope);
@@ -123,7 +127,7 @@ pub(crate) fn expire(working: &mut Working<'_>, scope: &Scope, events: &mut Vec<
     Ok(())
 }
 
-fn lift(working: &mut Working<'_>, scope: &Scope) {
+fn lift(working: &mut WorkingState<'_>, scope: &Scope) {
     working.remove(FreezeRecord::key(scope));
     if *scope == Scope::Global {
         let now = working.now;
@@ -133,10 +137,10 @@ fn lift(working: &mut Working<'_>, scope: &Scope) {
     }
 }
 
-fn check_order(working: &Working<'_>, call: &Call<'_>, reason: &str) -> Result<(), Rejection> {
-    within("reason (bytes)", reason.len() as u64, 1, MAX_REASON_BYTES as u64)?;
+fn check_command(working: &WorkingState<'_>, call: &Call<'_>, reason: &str) -> Result<(), Rejection> {
+    within(Field::Reason, reason.len() as u64, 1, MAX_REASON_BYTES as u64)?;
     let operators = &working.chain.operators;
-    // Every signature in the envelope was verified; what counts here is whose they are.
+    // The signatures are already verified, so it is enough to count the operator keys.
     let signed = call.signatures.iter().filter(|keyed| operators.keys.contains(&keyed.key)).count() as u64;
     let threshold = u64::from(operators.threshold);
     if signed < threshold {
@@ -145,7 +149,7 @@ fn check_order(working: &Working<'_>, call: &Call<'_>, reason: &str) -> Result<(
     Ok(())
 }
 
-fn check_scope(working: &Working<'_>, scope: &Scope) -> Result<(), Stop> {
+fn check_scope(working: &WorkingState<'_>, scope: &Scope) -> Result<(), ExecError> {
     let exists = match scope {
         Scope::Global => true,
         Scope::Sector(sector) => working.read::<SectorRecord>(&SectorRecord::key(*sector))?.is_some(),

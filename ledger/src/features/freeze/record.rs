@@ -1,4 +1,4 @@
-//! Freezes in force.
+//! The record of an active freeze.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,22 +7,22 @@ use crate::codec::encode;
 use crate::state::keyspace::key;
 use crate::types::{Scope, TimeMs, TxId};
 
-/// A freeze in force.
+/// An active freeze.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct FreezeRecord {
-    /// What stands still.
+    /// The frozen part of the mesh.
     pub scope: Scope,
     pub reason: String,
-    /// Since when, in block time.
+    /// Block time at which the freeze started.
     pub since: TimeMs,
-    /// Until when.
+    /// Time at which the freeze expires.
     pub until: TimeMs,
-    /// The order.
+    /// Id of the freeze transaction.
     pub order: TxId,
 }
 
 impl FreezeRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"gf";
 
     pub(crate) fn key(scope: &Scope) -> Vec<u8> {

@@ -1,23 +1,23 @@
-//! How one may vote.
+//! Voting options.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
 use crate::types::serde_as_text;
 
-/// A voter's word.
+/// A voter's choice on a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub enum Choice {
-    /// For it.
+    /// In favour.
     Yes,
-    /// Against it.
+    /// Against.
     No,
-    /// Counts for the quorum only.
+    /// Counts only towards the quorum.
     Abstain,
-    /// Against it, and against returning the deposit.
+    /// Against, with a veto. If at least a third of the votes are vetoes, the proposer forfeits the deposit.
     NoWithVeto,
 }
 
-/// Text that is not a choice.
+/// Error parsing a voting choice.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("choice `{0}` is not one of yes, no, abstain, no-with-veto")]
 pub struct ChoiceError(pub String);

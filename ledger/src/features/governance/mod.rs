@@ -1,18 +1,20 @@
-//! Governance: proposals, votes, and the offices they fill.
+//! Governance: proposals, votes and elected roles.
 
 mod choice;
-mod office_record;
-mod offices;
+mod failure_reason;
 mod proposal_kind;
 pub(crate) mod proposals;
 pub(crate) mod propose;
 mod record;
+mod role_record;
+mod roles;
 pub(crate) mod vote;
 
 pub use choice::{Choice, ChoiceError};
-pub use office_record::{MAX_HOLDERS, Office, OfficeError, OfficeRecord, TERM_MS};
+pub use failure_reason::FailureReason;
 pub use proposal_kind::{
-    CreditImport, MAX_CHANGES, MAX_TITLE_BYTES, OfficeChange, ParameterChange, ProposalKind, SeatChange,
+    CreditImport, MAX_CHANGES, MAX_TITLE_BYTES, ParameterChange, ProposalKind, RoleChange, SeatChange,
 };
 pub use proposals::{Majority, verdict};
 pub use record::{CAP_FROM_VOTERS, Proposal, ProposalStatus, Tally, VoteRecord};
+pub use role_record::{ElectedRole, ElectedRoleError, MAX_HOLDERS, RoleRecord, TERM_MS};

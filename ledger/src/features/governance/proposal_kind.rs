@@ -1,58 +1,58 @@
-//! What proposals change.
+//! The changes that a proposal can make.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Office;
+use super::ElectedRole;
 use crate::keys::PublicKey;
 use crate::parameters::{Parameter, Parameters};
 use crate::types::{AccountId, CarbonMass, NodeId};
 
-/// Parameters changed by one proposal, at most.
+/// Maximum number of parameter changes per proposal.
 pub const MAX_CHANGES: usize = 16;
-/// Bytes of a title, at most.
+/// Maximum length of a title, in bytes.
 pub const MAX_TITLE_BYTES: usize = 200;
 
-/// Kinds of proposals; variants are only ever appended.
+/// The change that a proposal makes. New variants must be appended to keep the encoding stable.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ProposalKind {
-    /// Sets parameters: 1 to [`MAX_CHANGES`], each once.
+    /// Sets 1 to [`MAX_CHANGES`] distinct parameters.
     Parameter(Vec<ParameterChange>),
-    /// Begins a term in an office, or ends it.
-    Office(OfficeChange),
-    /// Imports carbon credits from a registry outside.
+    /// Appoints an account to a role, or removes it.
+    Role(RoleChange),
+    /// Imports carbon credits from an external carbon registry.
     CreditImport(CreditImport),
-    /// Gives a seat among the validators, or takes it; needs two thirds of yes.
+    /// Adds or removes a validator. Requires a two-thirds majority.
     Seat(SeatChange),
 }
 
-/// Who is to validate, or no longer.
+/// Adds a node to the validator set, or removes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SeatChange {
     pub node: NodeId,
-    /// The key its headers and votes are signed with from then on; `None` takes the seat.
+    /// The key with which the node will sign headers and votes. `None` removes the validator.
     pub key: Option<PublicKey>,
 }
 
-/// Who is to hold an office, or no longer.
+/// Appoints an account to a role, or removes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
-pub struct OfficeChange {
-    pub office: Office,
+pub struct RoleChange {
+    pub role: ElectedRole,
     pub account: AccountId,
-    /// A new term of 90 days; otherwise the present one ends.
+    /// `true` starts a new 90-day term. `false` ends the current term.
     pub appointed: bool,
 }
 
-/// Credits that another registry has retired in favour of this ledger.
+/// An import of carbon credits. An external carbon registry has retired them, so they can be reissued on this ledger.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CreditImport {
-    /// Who receives them.
+    /// The recipient.
     pub to: AccountId,
-    /// Micrograms of CO2e, 1 to [`crate::features::carbon::credits::MAX_SAVING_UG`].
+    /// Amount in micrograms of CO2e, 1 to [`crate::features::carbon::credits::MAX_SAVING_UG`].
     pub amount_ug: u64,
-    /// Registry and serial numbers, 1 to [`MAX_TITLE_BYTES`].
+    /// Name of the external carbon registry and the credits' serial numbers, 1 to [`MAX_TITLE_BYTES`] bytes.
     pub source: String,
 }
 
@@ -60,12 +60,12 @@ pub struct CreditImport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ParameterChange {
     pub parameter: Parameter,
-    /// Within its bounds.
+    /// The new value. Must be within the parameter's bounds.
     pub value: u64,
 }
 
 impl ProposalKind {
-    /// What it would do, a line each; beside what is in force, where that is still to change.
+    /// Describes the proposal, one line per change. Shows the current parameter values too if `in_force` is given.
     #[must_use]
     pub fn sentences(&self, in_force: Option<&Parameters>) -> Vec<String> {
         match self {
@@ -76,8 +76,10 @@ impl ProposalKind {
                     None => format!("{} = {}", change.parameter, change.value),
                 })
                 .collect(),
-            Self::Office(change) if change.appointed => vec![format!("{} becomes {}", change.account, change.office)],
-            Self::Office(change) => vec![format!("{} is {} no longer", change.account, change.office)],
+            Self::Role(change) if change.appointed => {
+                vec![format!("{} becomes {}", change.account, change.role)]
+            }
+            Self::Role(change) => vec![format!("{} is no longer {}", change.account, change.role)],
             Self::CreditImport(import) => {
                 vec![format!(
                     "{} of carbon credits to {}, from {}",
@@ -89,7 +91,7 @@ impl ProposalKind {
             Self::Seat(SeatChange { node, key: Some(key) }) => {
                 vec![format!("node {node} becomes a validator, with key {key}")]
             }
-            Self::Seat(SeatChange { node, key: None }) => vec![format!("node {node} is a validator no longer")],
+            Self::Seat(SeatChange { node, key: None }) => vec![format!("node {node} is no longer a validator")],
         }
     }
 }

@@ -1,22 +1,24 @@
-//! What becomes of proposals: counted when voting ends, carried out by themselves.
+//! Proposal lifecycle: tallying when voting ends, then automatic execution.
 
-use super::{MAX_CHANGES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, SeatChange, Tally, offices};
+use super::{
+    FailureReason, MAX_CHANGES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, SeatChange, Tally, roles,
+};
 use crate::features::carbon::credits::{MAX_SAVING_UG, issue};
 use crate::features::validators::seats;
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Rejection, within};
 use crate::state::{StateError, keyspace};
 use crate::types::{ProposalId, Uftns};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
 impl ProposalKind {
-    /// Whether it can be carried out as far as that is known beforehand.
+    /// Runs the stateless validation of the proposed change.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         match self {
             Self::Parameter(changes) => {
-                within("changes", changes.len() as u64, 1, MAX_CHANGES as u64)?;
+                within(Field::Changes, changes.len() as u64, 1, MAX_CHANGES as u64)?;
                 let mut seen = std::collections::BTreeSet::new();
                 for change in changes {
                     let (min, max) = change.parameter.bounds();
@@ -30,17 +32,17 @@ impl ProposalKind {
                 }
                 Ok(())
             }
-            Self::Office(_) => Ok(()),
+            Self::Role(_) => Ok(()),
             Self::CreditImport(import) => {
-                within("source (bytes)", import.source.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
-                within("amount (ug)", import.amount_ug, 1, MAX_SAVING_UG)
+                within(Field::Source, import.source.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
+                within(Field::Credits, import.amount_ug, 1, MAX_SAVING_UG)
             }
             Self::Seat(SeatChange { key: Some(key), .. }) if !key.is_valid() => Err(Rejection::BadKey(*key)),
             Self::Seat(_) => Ok(()),
         }
     }
 
-    fn apply(&self, working: &mut Working<'_>) -> Result<(), Stop> {
+    fn apply(&self, working: &mut WorkingState<'_>) -> Result<(), ExecError> {
         self.check()?;
         match self {
             Self::Parameter(changes) => {
@@ -51,55 +53,59 @@ impl ProposalKind {
                 working.write(keyspace::PARAMETERS.to_vec(), &parameters);
                 Ok(())
             }
-            Self::Office(change) => offices::appoint(working, change.office, &change.account, change.appointed),
+            Self::Role(change) => roles::appoint(working, change.role, &change.account, change.appointed),
             Self::CreditImport(import) => issue(working, &import.to, import.amount_ug),
             Self::Seat(change) => seats::change(working, change),
         }
     }
 
-    /// What share of the yes, no and no-with-veto it takes to pass.
+    /// Returns the majority required to pass. Abstentions do not count.
     const fn majority(&self) -> Majority {
         match self {
             Self::Seat(_) => Majority::TwoThirds,
-            Self::Parameter(_) | Self::Office(_) | Self::CreditImport(_) => Majority::Simple,
+            Self::Parameter(_) | Self::Role(_) | Self::CreditImport(_) => Majority::Simple,
         }
     }
 }
 
-/// What a proposal needs to pass.
+/// The majority that a proposal needs to pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Majority {
-    /// More yes than no.
+    /// More yes than no votes.
     Simple,
-    /// Two thirds yes, or more.
+    /// At least two thirds yes votes.
     TwoThirds,
 }
 
-/// What a count comes to, by the rules: quorum, majority, less than a third vetoes.
+/// Returns the result of a tally. To pass, a proposal needs a quorum, a majority, and vetoes below one third.
 #[must_use]
 pub fn verdict(
     tally: &Tally,
     snapshot_weight: Uftns,
     quorum_ppm: u64,
     majority: Majority,
-) -> (ProposalStatus, Option<&'static str>) {
+) -> (ProposalStatus, Option<FailureReason>) {
     let [yes, no, abstain, veto] = tally.counted().map(u128::from);
     let turnout = yes.saturating_add(no).saturating_add(abstain).saturating_add(veto);
     let wanted = u128::from(snapshot_weight.0).saturating_mul(u128::from(quorum_ppm));
     if turnout == 0 || turnout.saturating_mul(1_000_000) < wanted {
-        (ProposalStatus::Defeated, Some("the quorum was missed"))
+        (ProposalStatus::Defeated, Some(FailureReason::NoQuorum))
     } else if veto.saturating_mul(3) >= turnout {
-        (ProposalStatus::Vetoed, Some("a third or more voted no-with-veto"))
+        (ProposalStatus::Vetoed, Some(FailureReason::Vetoed))
     } else if yes <= no.saturating_add(veto) {
-        (ProposalStatus::Defeated, Some("not more yes than no"))
+        (ProposalStatus::Defeated, Some(FailureReason::NoMajority))
     } else if majority == Majority::TwoThirds && yes < no.saturating_add(veto).saturating_mul(2) {
-        (ProposalStatus::Defeated, Some("less than two thirds yes"))
+        (ProposalStatus::Defeated, Some(FailureReason::NoSupermajority))
     } else {
         (ProposalStatus::Succeeded, None)
     }
 }
 
-pub(crate) fn count(working: &mut Working<'_>, id: ProposalId, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+pub(crate) fn count(
+    working: &mut WorkingState<'_>,
+    id: ProposalId,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let key = Proposal::key(id);
     let mut proposal: Proposal = working.must_read(&key)?;
     let quorum_ppm = working.parameter(Parameter::QuorumPpm);
@@ -115,7 +121,7 @@ pub(crate) fn count(working: &mut Working<'_>, id: ProposalId, events: &mut Vec<
     }
     events.push(DueEvent::Proposal { proposal: id, status });
     proposal.status = status;
-    proposal.reason = reason.map(Into::into);
+    proposal.reason = reason;
     if status == ProposalStatus::Succeeded {
         let executes_at = working.now.plus_ms(working.parameter(Parameter::TimelockMs));
         proposal.status = ProposalStatus::Queued;
@@ -127,11 +133,15 @@ pub(crate) fn count(working: &mut Working<'_>, id: ProposalId, events: &mut Vec<
     Ok(())
 }
 
-pub(crate) fn execute(working: &mut Working<'_>, id: ProposalId, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+pub(crate) fn execute(
+    working: &mut WorkingState<'_>,
+    id: ProposalId,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let key = Proposal::key(id);
     let mut proposal: Proposal = working.must_read(&key)?;
     if matches!(proposal.kind, ProposalKind::Seat(_)) && seats::is_changing(working)? {
-        // One at a time: after the block that ends this epoch.
+        // Only one validator-set change may be pending at a time. Retry after the last block of this epoch.
         let later = working.now.plus_ms(1);
         working.schedule(later, &Due::Execute(id));
         proposal.executes_at = Some(later);
@@ -140,14 +150,14 @@ pub(crate) fn execute(working: &mut Working<'_>, id: ProposalId, events: &mut Ve
     }
     match proposal.kind.clone().apply(working) {
         Ok(()) => proposal.status = ProposalStatus::Executed,
-        Err(Stop::Rejected(rejection)) => {
+        Err(ExecError::Rejected(rejection)) => {
             working.abort();
-            // The abort also put back the entry of the due queue.
+            // The rollback also restored this action's entry in the queue of scheduled actions, so remove it again.
             if let Some(at) = proposal.executes_at {
                 working.remove(keyspace::due(at, &Due::Execute(id)));
             }
             proposal.status = ProposalStatus::Failed;
-            proposal.reason = Some(rejection.to_string());
+            proposal.reason = Some(FailureReason::Rejected(rejection));
         }
         Err(stop) => return Err(stop),
     }
@@ -156,8 +166,9 @@ pub(crate) fn execute(working: &mut Working<'_>, id: ProposalId, events: &mut Ve
     Ok(())
 }
 
-/// At the end of a block: gives votes opened in it the weight of that end, fees included.
-pub(crate) fn weigh_opened(working: &mut Working<'_>) -> Result<(), StateError> {
+/// Records the total voting weight in each proposal opened by this block. Runs at the end of the block, after all fees
+/// are charged.
+pub(crate) fn set_snapshot_weights(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     let totals = working.globals().totals;
     let weight = Uftns(totals.balances.0.saturating_add(totals.stakes.0));
     for open in working.globals().open_votes.clone() {

@@ -8,25 +8,25 @@ use super::{MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Tally};
 use crate::features::upgrades;
 use crate::parameters::Parameter;
 use crate::records::{Due, OpenVote};
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Rejection, within};
 use crate::types::{AccountId, ProposalId, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Proposals open for votes at once, at most.
+/// Maximum number of proposals open for voting at once.
 pub const MAX_OPEN: usize = 20;
-/// Of one account, at most.
+/// Maximum number of open proposals per account.
 pub const MAX_OPEN_PER_ACCOUNT: usize = 3;
 
-/// Opens a vote; its deposit comes back unless it is vetoed.
+/// Opens a proposal for voting. The deposit is refunded unless the proposal is vetoed.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Propose {
-    /// What the proposal is called, at most [`MAX_TITLE_BYTES`](crate::features::governance::MAX_TITLE_BYTES).
+    /// The title, at most [`MAX_TITLE_BYTES`](crate::features::governance::MAX_TITLE_BYTES) bytes.
     pub title: String,
-    /// What it does by itself when it passes.
+    /// The change to execute automatically if the proposal passes.
     pub kind: ProposalKind,
 }
 
-/// A vote was opened.
+/// A proposal was opened.
 #[derive(
     Debug,
     Clone,
@@ -40,16 +40,16 @@ pub struct Propose {
     Deserialize,
     JsonSchema,
 )]
-#[error("proposal {proposal} opened, counted at {voting_ends}")]
+#[error("proposal {proposal} opened, voting ends at {voting_ends}")]
 pub struct Proposed {
     pub proposal: ProposalId,
-    /// When it is counted.
+    /// Time at which voting ends.
     pub voting_ends: TimeMs,
 }
 
 impl Propose {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Proposed, Stop> {
-        within("title (bytes)", self.title.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Proposed, ExecError> {
+        within(Field::Title, self.title.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
         if let Some(control) = self.title.chars().find(|letter| letter.is_control())
             && upgrades::protocol(working)?.version >= upgrades::PLAIN_TITLES
         {
@@ -59,7 +59,7 @@ impl Propose {
         self.open(working, call.account)
     }
 
-    fn open(&self, working: &mut Working<'_>, proposer: AccountId) -> Result<Proposed, Stop> {
+    fn open(&self, working: &mut WorkingState<'_>, proposer: AccountId) -> Result<Proposed, ExecError> {
         let open_votes = working.globals().open_votes.clone();
         let mut own = 0_usize;
         for open in &open_votes {
@@ -88,7 +88,7 @@ impl Propose {
             deposit,
             opened_at,
             snapshot,
-            // Known at the end of the block.
+            // Set at the end of the block.
             snapshot_weight: Uftns::ZERO,
             voting_ends,
             executes_at: None,

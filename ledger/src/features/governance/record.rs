@@ -3,42 +3,42 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use super::{Choice, ProposalKind};
+use super::{Choice, FailureReason, ProposalKind};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Height, ProposalId, TimeMs, Uftns};
 
-/// A proposal from opening to end.
+/// A governance proposal and its current state.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Proposal {
     pub id: ProposalId,
-    /// Who opened it.
+    /// The account that opened the proposal.
     pub proposer: AccountId,
-    /// What it is called.
+    /// The title.
     pub title: String,
-    /// What it does.
+    /// The proposed change.
     pub kind: ProposalKind,
-    /// Held until the count.
+    /// The deposit, held until voting ends.
     pub deposit: Uftns,
-    /// Block time of its opening.
+    /// Block time at which the proposal was opened.
     pub opened_at: TimeMs,
-    /// The block whose balances count.
+    /// Height of the block whose balances determine voting weight.
     pub snapshot: Height,
-    /// All weight at that block.
+    /// Total voting weight at that block.
     pub snapshot_weight: Uftns,
-    /// When it is counted.
+    /// Time at which voting ends.
     pub voting_ends: TimeMs,
-    /// When it is carried out, once it passed.
+    /// Time of execution, or `None` if the proposal has not passed.
     pub executes_at: Option<TimeMs>,
-    /// Where it stands.
+    /// The current status.
     pub status: ProposalStatus,
-    /// The count so far.
+    /// The votes so far.
     pub tally: Tally,
-    /// Why it failed or was defeated.
-    pub reason: Option<String>,
+    /// The reason the proposal failed or was defeated.
+    pub reason: Option<FailureReason>,
 }
 
 impl Proposal {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"gp";
 
     pub(crate) fn key(id: ProposalId) -> Vec<u8> {
@@ -46,22 +46,22 @@ impl Proposal {
     }
 }
 
-/// Where a proposal stands, in the field's words.
+/// The status of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub enum ProposalStatus {
-    /// Votes are taken.
+    /// Voting is open.
     Active,
-    /// Passed (left at once for Queued).
+    /// The vote passed. The status changes to `Queued` immediately.
     Succeeded,
-    /// Waits out its timelock.
+    /// Waiting for the timelock to expire.
     Queued,
-    /// Carried out.
+    /// The change was applied.
     Executed,
-    /// Not enough part, or not more yes than no.
+    /// The quorum or the majority was not reached.
     Defeated,
-    /// A third or more vetoed; the deposit is lost.
+    /// At least a third voted no-with-veto. The deposit is forfeited.
     Vetoed,
-    /// Could not be carried out; nothing changed.
+    /// Execution failed and changed nothing.
     Failed,
 }
 
@@ -79,22 +79,23 @@ impl std::fmt::Display for ProposalStatus {
     }
 }
 
-/// From so many voters on, no voter counts for more than a tenth of the snapshot.
+/// Minimum number of voters for the per-voter cap to apply. The cap limits each voter to 10 % of the total voting
+/// weight.
 pub const CAP_FROM_VOTERS: u64 = 10;
 
-/// Weights by choice, as owned and with the cap of each voter applied.
+/// Voting weight per choice, with and without the per-voter cap.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Tally {
-    /// Accounts that voted.
+    /// Number of accounts that voted.
     pub voters: u64,
-    /// Yes, no, abstain, veto as owned: counts with fewer than ten voters.
+    /// Uncapped weights for yes, no, abstain and veto. Used with fewer than ten voters.
     pub owned: [u64; 4],
-    /// The same with no voter above 10 % of the snapshot: counts from ten voters on.
+    /// The same weights with each voter capped at 10 % of the total voting weight. Used with ten or more voters.
     pub capped: [u64; 4],
 }
 
 impl Tally {
-    /// The weights that count, by choice.
+    /// Returns the effective weight per choice.
     #[must_use]
     pub const fn counted(&self) -> [u64; 4] {
         if self.voters < CAP_FROM_VOTERS { self.owned } else { self.capped }
@@ -122,14 +123,14 @@ const fn slot(choice: Choice) -> usize {
 /// One account's vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct VoteRecord {
-    /// How it voted.
+    /// The account's choice.
     pub choice: Choice,
-    /// Its weight in the snapshot.
+    /// The account's voting weight at the proposal's snapshot block.
     pub weight: Uftns,
 }
 
 impl VoteRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"gv";
 
     pub(crate) fn key(id: ProposalId, voter: &AccountId) -> Vec<u8> {

@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::{Choice, Proposal, ProposalStatus, VoteRecord};
 use crate::rejection::Rejection;
 use crate::types::{ProposalId, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Votes on a proposal; a later vote of the same account replaces it.
+/// Votes on a proposal. A later vote from the same account replaces this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Vote {
     pub proposal: ProposalId,
     pub choice: Choice,
 }
 
-/// A vote was counted in.
+/// A vote was recorded.
 #[derive(
     Debug,
     Clone,
@@ -30,26 +30,22 @@ pub struct Vote {
     Deserialize,
     JsonSchema,
 )]
-#[error("vote on proposal {proposal} counted with {weight}")]
+#[error("vote on proposal {proposal} recorded with weight {weight}")]
 pub struct Voted {
     pub proposal: ProposalId,
-    /// With so much weight, before the cap.
+    /// The voting weight, before the per-voter cap is applied.
     pub weight: Uftns,
 }
 
 impl Vote {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Voted, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Voted, ExecError> {
         let key = Proposal::key(self.proposal);
         let mut proposal: Proposal = working.read(&key)?.ok_or(Rejection::UnknownProposal(self.proposal))?;
-        let closed = |why: String| Rejection::NotVoting { proposal: self.proposal, why };
-        if proposal.status != ProposalStatus::Active {
-            return Err(closed(format!("it is {}", proposal.status)).into());
+        if proposal.status != ProposalStatus::Active || working.now >= proposal.voting_ends {
+            return Err(Rejection::VotingEnded { proposal: self.proposal, at: proposal.voting_ends }.into());
         }
         if working.height <= proposal.snapshot {
-            return Err(closed("it was opened in this block, whose balances are to count".into()).into());
-        }
-        if working.now >= proposal.voting_ends {
-            return Err(closed(format!("voting ended at {}", proposal.voting_ends)).into());
+            return Err(Rejection::VotingNotStarted(self.proposal).into());
         }
         let weight = working.account(&call.account)?.unwrap_or_default().weight_at(proposal.snapshot);
         if weight.is_zero() {

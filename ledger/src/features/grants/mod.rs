@@ -1,4 +1,4 @@
-//! Starter grants: money of the treasury that pays the fees of hosts that own nothing yet (ADR 0048).
+//! Starter grants: treasury funds that let a new host pay transaction fees before it has a balance (ADR 0048).
 
 mod record;
 
@@ -9,22 +9,23 @@ use crate::parameters::Parameter;
 use crate::rejection::Rejection;
 use crate::state::StateError;
 use crate::types::{AccountId, Uftns, period_of};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Opens the grant of a newcomer that a validator sponsors. Where there is nothing to give today it stays empty until a day of service.
-pub(crate) fn open(working: &mut Working<'_>, account: &AccountId) -> Result<(), Stop> {
+/// Creates the starter grant for a new node sponsored by a validator. If no funds are available today, the grant stays
+/// empty until the host has been online for a day.
+pub(crate) fn open(working: &mut WorkingState<'_>, account: &AccountId) -> Result<(), ExecError> {
     let grant = working.read(&GrantRecord::key(account))?.unwrap_or_default();
     fill(working, account, grant, Parameter::StarterGrant)
 }
 
-/// Fills the grant of a host that has served for a day, if it has one.
-pub(crate) fn refill(working: &mut Working<'_>, account: &AccountId) -> Result<(), Stop> {
+/// Tops up a host's grant, if it has one, after the host has been online for a day.
+pub(crate) fn refill(working: &mut WorkingState<'_>, account: &AccountId) -> Result<(), ExecError> {
     let Some(grant) = working.read(&GrantRecord::key(account))? else { return Ok(()) };
     fill(working, account, grant, Parameter::ServiceGrant)
 }
 
-/// Gives the treasury back what a host that leaves the ledger has not used.
-pub(crate) fn close(working: &mut Working<'_>, account: &AccountId) -> Result<(), Stop> {
+/// Returns the unused grant of a departing host to the treasury.
+pub(crate) fn close(working: &mut WorkingState<'_>, account: &AccountId) -> Result<(), ExecError> {
     let Some(GrantRecord { left }) = working.read(&GrantRecord::key(account))? else { return Ok(()) };
     working.remove(GrantRecord::key(account));
     let treasury = &mut working.globals_mut().totals.treasury;
@@ -32,12 +33,13 @@ pub(crate) fn close(working: &mut Working<'_>, account: &AccountId) -> Result<()
     working.uncount_locked(left)
 }
 
-pub(crate) fn left(working: &Working<'_>, account: &AccountId) -> Result<Uftns, StateError> {
+pub(crate) fn left(working: &WorkingState<'_>, account: &AccountId) -> Result<Uftns, StateError> {
     Ok(working.read::<GrantRecord>(&GrantRecord::key(account))?.unwrap_or_default().left)
 }
 
-/// Pays a fee, or part of one. All of it is burned: with its usual half, a proposer could turn grants into money of its own.
-pub(crate) fn take_fee(working: &mut Working<'_>, account: &AccountId, fee: Uftns) -> Result<(), Stop> {
+/// Pays all or part of a fee from the grant, and burns that amount. The block proposer does not get its usual half,
+/// because a validator could then convert grants into its own balance.
+pub(crate) fn take_fee(working: &mut WorkingState<'_>, account: &AccountId, fee: Uftns) -> Result<(), ExecError> {
     if fee.is_zero() {
         return Ok(());
     }
@@ -49,16 +51,21 @@ pub(crate) fn take_fee(working: &mut Working<'_>, account: &AccountId, fee: Uftn
     working.uncount_locked(fee)
 }
 
-/// Up to a level, so that grants that nobody uses do not pile up.
-fn fill(working: &mut Working<'_>, account: &AccountId, grant: GrantRecord, level: Parameter) -> Result<(), Stop> {
+/// Tops a grant up to a fixed level, so that unused grants do not accumulate.
+fn fill(
+    working: &mut WorkingState<'_>,
+    account: &AccountId,
+    grant: GrantRecord,
+    level: Parameter,
+) -> Result<(), ExecError> {
     let wanted = Uftns(working.parameter(level).saturating_sub(grant.left.0));
     let left = grant.left.checked_add(draw(working, wanted)?).ok_or(Rejection::AmountOverflow)?;
     working.write(GrantRecord::key(account), &GrantRecord { left });
     Ok(())
 }
 
-/// Sets aside what is wanted, as far as the treasury and the day's cap allow; gives how much that is.
-fn draw(working: &mut Working<'_>, wanted: Uftns) -> Result<Uftns, Stop> {
+/// Reserves up to `wanted`, limited by the treasury balance and the daily cap. Returns the amount reserved.
+fn draw(working: &mut WorkingState<'_>, wanted: Uftns) -> Result<Uftns, ExecError> {
     let period = period_of(working.now);
     let today = working.read::<GrantPeriod>(GrantPeriod::KEY)?.filter(|last| last.period == period);
     let before = today.map_or(Uftns::ZERO, |today| today.granted);

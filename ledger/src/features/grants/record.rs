@@ -1,4 +1,4 @@
-//! What newcomers have for their fees, and what the treasury gave for that today.
+//! Grant records: each new host's fee allowance, and the daily total granted.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Uftns};
 
-/// The starter grant of an account. It is no part of the balance, so nothing but a fee can take from it and no vote counts it.
+/// An account's starter grant. It is separate from the balance: it pays only fees and has no voting weight.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct GrantRecord {
     pub left: Uftns,
 }
 
 impl GrantRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cK";
 
     pub(crate) fn key(account: &AccountId) -> Vec<u8> {
@@ -21,10 +21,10 @@ impl GrantRecord {
     }
 }
 
-/// What was granted on the last day on which anything was.
+/// Running total of the grants issued in one day, used to enforce the daily cap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub(crate) struct GrantPeriod {
-    /// Days of block time from 1970.
+    /// The day, in block time, counted from 1970.
     pub(crate) period: u64,
     pub(crate) granted: Uftns,
 }

@@ -7,58 +7,58 @@ use std::collections::BTreeMap;
 
 use super::{EnergySource, ListingKind, ListingRecord, ListingTerms, Safety};
 use crate::features::content::ContentRecord;
-use crate::features::governance::Office;
+use crate::features::governance::ElectedRole;
 use crate::features::topology::{AgentRecord, NodeRecord, index};
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Limit, Mismatch, Missing, Owned, Rejection, SelfAction, within};
 use crate::state::keyspace;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// Bytes of a title, at most.
 pub const MAX_LISTING_TITLE_BYTES: usize = 80;
 /// Bytes of what else is said about an offer, at most.
 pub const MAX_LISTING_ABOUT_BYTES: usize = 1_024;
-/// The longest an offer stands without being renewed: a year.
+/// Maximum lifetime of a listing without renewal: one year.
 pub const MAX_LISTING_MS: u64 = 365 * 24 * 3_600 * 1_000;
-/// Offers of one account that stand, at most.
+/// Maximum number of active listings per account.
 pub const MAX_LISTINGS: u32 = 64;
 const STANDING: &[u8] = b"cS";
 
-/// Offers something. Named by this transaction's id.
+/// Creates a listing, which takes this transaction's id.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct CreateListing {
     pub kind: ListingKind,
-    /// At what terms.
+    /// The listing's terms.
     pub terms: ListingTerms,
 }
 
-/// Offers the same at other terms. Orders that were made keep theirs. Other content is unreviewed again.
+/// Updates a listing's terms. Existing orders keep their terms. Changing the content resets the listing to unreviewed.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeListing {
     pub listing: Hash,
-    /// From now on.
+    /// The new terms.
     pub terms: ListingTerms,
 }
 
-/// Ends an offer. Orders that were made go on.
+/// Withdraws a listing. Existing orders continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct WithdrawListing {
     pub listing: Hash,
 }
 
-/// A reviewer's word on the safety of an offer. Enough that say the same put it in force.
+/// Submits a reviewer's safety rating for a listing. The rating takes effect once enough reviewers agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReviewListing {
     pub listing: Hash,
-    /// What the reviewer found.
+    /// The reviewer's safety rating.
     pub safety: Safety,
 }
 
-/// Something was offered on the market, or is at other terms.
+/// A listing was created or updated.
 #[derive(
     Debug,
     Clone,
@@ -75,13 +75,13 @@ pub struct ReviewListing {
 #[error("listing {listing} stands at {price} until {until}")]
 pub struct Listed {
     pub listing: Hash,
-    /// For one use or one part.
+    /// Price per use or per task part.
     pub price: Uftns,
-    /// It takes orders until then.
+    /// Expiry time of the listing.
     pub until: TimeMs,
 }
 
-/// An offer was withdrawn.
+/// A listing was withdrawn.
 #[derive(
     Debug,
     Clone,
@@ -98,11 +98,11 @@ pub struct Listed {
 #[error("listing {listing} withdrawn, {open_orders} orders of it go on")]
 pub struct ListingWithdrawn {
     pub listing: Hash,
-    /// Orders of it that go on.
+    /// Number of orders that remain open.
     pub open_orders: u32,
 }
 
-/// A reviewer spoke on the safety of an offer.
+/// A reviewer rated the safety of a listing.
 #[derive(
     Debug,
     Clone,
@@ -119,16 +119,16 @@ pub struct ListingWithdrawn {
 #[error("listing {listing} counts as {safety}, {words} reviewers said the same as this one")]
 pub struct ListingReviewed {
     pub listing: Hash,
-    /// Reviewers who say the same.
+    /// Number of reviewers who gave the same rating.
     pub words: u64,
-    /// In force now.
+    /// The safety rating in effect.
     pub safety: Safety,
 }
 
 impl ListingTerms {
-    fn check(&self, working: &Working<'_>, seller: &AccountId, kind: ListingKind) -> Result<(), Stop> {
-        within("title (bytes)", self.title.len() as u64, 1, MAX_LISTING_TITLE_BYTES as u64)?;
-        within("about (bytes)", self.about.len() as u64, 0, MAX_LISTING_ABOUT_BYTES as u64)?;
+    fn check(&self, working: &WorkingState<'_>, seller: &AccountId, kind: ListingKind) -> Result<(), ExecError> {
+        within(Field::Title, self.title.len() as u64, 1, MAX_LISTING_TITLE_BYTES as u64)?;
+        within(Field::About, self.about.len() as u64, 0, MAX_LISTING_ABOUT_BYTES as u64)?;
         if self.price.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
@@ -151,12 +151,12 @@ impl ListingTerms {
         }
         let attested = node.is_some_and(|node| node.renewable_ppm > 0);
         if matches!(self.energy, EnergySource::Contracted | EnergySource::OnSite) && !attested {
-            return Err(mismatch("energy source", &self.energy, &"no attested share of renewable energy").into());
+            return Err(Rejection::ListingMismatch(Mismatch::Energy(self.energy)).into());
         }
         Ok(())
     }
 
-    fn check_work(&self, working: &Working<'_>, node: &NodeRecord, kind: ListingKind) -> Result<(), Stop> {
+    fn check_work(&self, working: &WorkingState<'_>, node: &NodeRecord, kind: ListingKind) -> Result<(), ExecError> {
         if let ListingKind::Agent(id) = kind {
             let agent: AgentRecord = working.read(&AgentRecord::key(id))?.ok_or(Rejection::UnknownAgent(id))?;
             if agent.node != node.id {
@@ -167,62 +167,60 @@ impl ListingTerms {
             }
         }
         match self.region {
-            Some(region) if region != node.region => Err(mismatch("region", &region, &node.region).into()),
+            Some(found) if found != node.region => {
+                Err(Rejection::ListingMismatch(Mismatch::Region { found, expected: node.region }).into())
+            }
             _ => Ok(()),
         }
     }
 
     /// Content that is sold is registered, so that its royalties cannot be sold past.
-    fn check_content(&self, working: &Working<'_>, seller: &AccountId) -> Result<(), Stop> {
-        let unknown = || Rejection::Unknown { what: "content".into(), id: self.content.to_string() };
-        let record: ContentRecord = working.read(&ContentRecord::key(&self.content))?.ok_or_else(unknown)?;
+    fn check_content(&self, working: &WorkingState<'_>, seller: &AccountId) -> Result<(), ExecError> {
+        let unknown = Rejection::Unknown(Missing::Content(self.content));
+        let record: ContentRecord = working.read(&ContentRecord::key(&self.content))?.ok_or(unknown)?;
         if record.owners.iter().any(|share| share.owner == *seller) {
             return Ok(());
         }
         let owner = record.owners.first().map_or(*seller, |share| share.owner);
-        Err(Rejection::NotOwner { what: "the content".into(), owner }.into())
+        Err(Rejection::NotOwner { what: Owned::Content, owner }.into())
     }
-}
-
-fn mismatch(field: &str, found: &dyn std::fmt::Display, expected: &dyn std::fmt::Display) -> Rejection {
-    Rejection::ListingMismatch { field: field.into(), found: found.to_string(), expected: expected.to_string() }
 }
 
 /// The offer of this name.
-pub(crate) fn listing(working: &Working<'_>, id: &Hash) -> Result<ListingRecord, Stop> {
-    let unknown = || Rejection::Unknown { what: "listing".into(), id: id.to_string() };
-    Ok(working.read(&ListingRecord::key(id))?.ok_or_else(unknown)?)
+pub(crate) fn listing(working: &WorkingState<'_>, id: &Hash) -> Result<ListingRecord, ExecError> {
+    let unknown = Rejection::Unknown(Missing::Listing(*id));
+    Ok(working.read(&ListingRecord::key(id))?.ok_or(unknown)?)
 }
 
-/// As [`listing`], while it stands and belongs to the transaction's account.
-fn own_listing(working: &Working<'_>, call: &Call<'_>, id: &Hash) -> Result<ListingRecord, Stop> {
+/// Like [`listing`], but fails if the listing is closed or belongs to another account.
+fn own_listing(working: &WorkingState<'_>, call: &Call<'_>, id: &Hash) -> Result<ListingRecord, ExecError> {
     let record = listing(working, id)?;
     if record.seller != call.account {
-        return Err(Rejection::NotOwner { what: "listing".into(), owner: record.seller }.into());
+        return Err(Rejection::NotOwner { what: Owned::Listing, owner: record.seller }.into());
     }
     if record.closed {
-        return Err(Rejection::AlreadyDone("this listing was closed".into()).into());
+        return Err(Rejection::AlreadyDone(Done::ListingClosed).into());
     }
     Ok(record)
 }
 
-/// How many offers of an account stand.
+/// Returns the key of a seller's count of active listings.
 fn standing_key(seller: &AccountId) -> Vec<u8> {
     key(STANDING, &[&seller.0])
 }
 
-/// Offers of an account that stand.
-fn standing(working: &Working<'_>, seller: &AccountId) -> Result<u32, Stop> {
+/// Returns the number of a seller's active listings.
+fn standing(working: &WorkingState<'_>, seller: &AccountId) -> Result<u32, ExecError> {
     Ok(working.read(&standing_key(seller))?.unwrap_or_default())
 }
 
 impl CreateListing {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Listed, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Listed, ExecError> {
         self.terms.check(working, &call.account, self.kind)?;
         let standing = standing(working, &call.account)?;
         if standing >= MAX_LISTINGS {
             let (found, max) = (u64::from(standing), u64::from(MAX_LISTINGS));
-            return Err(Rejection::TooMany { what: "listings of this account".into(), found, max }.into());
+            return Err(Rejection::TooMany { what: Limit::Listings, found, max }.into());
         }
         let record = ListingRecord {
             seller: call.account,
@@ -245,7 +243,7 @@ impl CreateListing {
 }
 
 impl ChangeListing {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Listed, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Listed, ExecError> {
         let mut record = own_listing(working, call, &self.listing)?;
         self.terms.check(working, &call.account, record.kind)?;
         if self.terms.content != record.terms.content {
@@ -262,7 +260,7 @@ impl ChangeListing {
 }
 
 impl WithdrawListing {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ListingWithdrawn, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<ListingWithdrawn, ExecError> {
         let record = own_listing(working, call, &self.listing)?;
         let open_orders = record.open_orders;
         working.remove(keyspace::due(record.terms.until, &Due::ListingEnds(self.listing)));
@@ -272,14 +270,14 @@ impl WithdrawListing {
 }
 
 impl ReviewListing {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<ListingReviewed, Stop> {
-        working.must_hold(Office::Reviewer, &call.account)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<ListingReviewed, ExecError> {
+        working.must_hold(ElectedRole::Reviewer, &call.account)?;
         let mut record = listing(working, &self.listing)?;
         if record.seller == call.account {
-            return Err(Rejection::SelfReference("reviewed seller".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::Review).into());
         }
         if record.safety == self.safety || record.words.get(&call.account) == Some(&self.safety) {
-            return Err(Rejection::AlreadyDone("this was said".into()).into());
+            return Err(Rejection::AlreadyDone(Done::ListingReviewed).into());
         }
         // A reviewer's later word replaces its earlier one.
         record.words.insert(call.account, self.safety);
@@ -294,7 +292,7 @@ impl ReviewListing {
     }
 }
 
-fn close(working: &mut Working<'_>, id: &Hash, mut record: ListingRecord) -> Result<(), Stop> {
+fn close(working: &mut WorkingState<'_>, id: &Hash, mut record: ListingRecord) -> Result<(), ExecError> {
     record.closed = true;
     working.write(ListingRecord::key(id), &record);
     let standing = standing(working, &record.seller)?.saturating_sub(1);
@@ -303,7 +301,11 @@ fn close(working: &mut Working<'_>, id: &Hash, mut record: ListingRecord) -> Res
 }
 
 /// Ends an offer whose time is over.
-pub(crate) fn end_listing(working: &mut Working<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+pub(crate) fn end_listing(
+    working: &mut WorkingState<'_>,
+    id: &Hash,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let record = listing(working, id)?;
     let seller = record.seller;
     close(working, id, record)?;

@@ -8,40 +8,43 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::state::keyspace::key;
+pub use crate::types::EnergySource;
 use crate::types::{AccountId, AgentId, Capabilities, Hash, Region, TimeMs, Uftns, serde_as_text};
 
-/// What a seller says of its offer.
+/// The terms that a seller sets for a listing.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ListingTerms {
-    /// One line, 1 to [`MAX_LISTING_TITLE_BYTES`](crate::features::market::listing::MAX_LISTING_TITLE_BYTES).
+    /// Title: one line of 1 to [`MAX_LISTING_TITLE_BYTES`](crate::features::market::listing::MAX_LISTING_TITLE_BYTES)
+    /// bytes.
     pub title: String,
-    /// What else there is to say, at most [`MAX_LISTING_ABOUT_BYTES`](crate::features::market::listing::MAX_LISTING_ABOUT_BYTES): a licence, an address, a form of data.
+    /// Description, such as a licence, an address or a data format. At most
+    /// [`MAX_LISTING_ABOUT_BYTES`](crate::features::market::listing::MAX_LISTING_ABOUT_BYTES) bytes.
     pub about: String,
-    /// Of models and data the registered content, of work the hash of a description.
+    /// Hash of the registered content (for models and data) or of a description (for work).
     pub content: Hash,
-    /// What it can do; work must say one.
+    /// The capability offered. Required for work listings.
     pub capability: Option<Capabilities>,
-    /// Where it is; of work, where the seller's node is.
+    /// The listing's region. For work, it must match the region of the seller's node.
     pub region: Option<Region>,
-    /// Where its energy comes from.
+    /// The energy source.
     pub energy: EnergySource,
-    /// For one use of content or one part of work, more than nothing.
+    /// Price per use of content or per task part. Must be positive.
     pub price: Uftns,
-    /// It takes orders until then, at most [`MAX_LISTING_MS`](crate::features::market::listing::MAX_LISTING_MS) ahead.
+    /// Expiry time, at most [`MAX_LISTING_MS`](crate::features::market::listing::MAX_LISTING_MS) from now.
     pub until: TimeMs,
 }
 
-/// What is offered.
+/// The kind of content or work that a listing offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ListingKind {
-    /// A model: registered content of the seller's.
+    /// A model that the seller registered as content.
     Model,
-    /// Data: registered content of the seller's.
+    /// Data that the seller registered as content.
     Data,
-    /// The work of one agent of the seller's node.
+    /// Work by one specific agent on the seller's node.
     Agent(AgentId),
-    /// The work of any agent of the seller's node.
+    /// Work by any agent on the seller's node.
     Compute,
 }
 
@@ -64,27 +67,14 @@ impl ListingKind {
     }
 }
 
-/// Where the energy behind an offer comes from. More than the grid's own share needs an attested share of the seller's node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum EnergySource {
-    /// Not said.
-    Unstated,
-    /// The grid as it is.
-    Grid,
-    /// Contracted renewable energy.
-    Contracted,
-    /// Renewable energy made on the site.
-    OnSite,
-}
-
-/// What reviewers say of the safety of an offer.
+/// The safety rating that reviewers gave a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Safety {
-    /// Nothing yet.
+    /// The listing has no rating yet.
     Unreviewed,
-    /// Enough of them found nothing wrong.
+    /// Enough reviewers found the listing safe.
     Reviewed,
-    /// Enough of them found it unsafe: it takes no orders.
+    /// Enough reviewers found the listing unsafe, so it accepts no orders.
     Unsafe,
 }
 
@@ -132,29 +122,29 @@ words!(EnergySource, "energy source", "unstated, grid, contracted, on-site",
 words!(Safety, "safety", "unreviewed, reviewed, unsafe",
     Unreviewed => "unreviewed", Reviewed => "reviewed", Unsafe => "unsafe");
 
-/// An offer from its first day on. It stays on record when it is over, for whoever rates what was ordered.
+/// A market listing. The record is kept after the listing closes, so that buyers can still rate their orders.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ListingRecord {
-    /// Who sells.
+    /// The seller's account.
     pub seller: AccountId,
     pub kind: ListingKind,
-    /// At what terms.
+    /// The listing's terms.
     pub terms: ListingTerms,
-    /// In force.
+    /// The safety rating in effect.
     pub safety: Safety,
-    /// The last word of each reviewer that is not in force.
+    /// Each reviewer's latest rating that has not yet taken effect.
     pub words: BTreeMap<AccountId, Safety>,
-    /// When it was listed.
+    /// Creation time of the listing.
     pub since: TimeMs,
-    /// Whether it was withdrawn or its time is over.
+    /// Whether the listing was withdrawn or has expired.
     pub closed: bool,
-    /// Orders that are neither paid in full nor refunded.
+    /// Number of orders that are neither fully paid nor refunded.
     pub open_orders: u32,
-    /// Orders ever.
+    /// Total number of orders placed.
     pub orders: u64,
-    /// Sum and number of ratings.
+    /// Sum of the stars of all ratings.
     pub stars: u64,
-    /// See `stars`.
+    /// Number of ratings.
     pub ratings: u64,
 }
 

@@ -1,5 +1,6 @@
-//! Orders at a fixed price, through an escrow of the same name. Work is paid part by part against receipts, as every task is, but only
-//! to the seller and at the price that was listed. Content is paid when the buyer accepts it, or by a claim that nobody disputes.
+//! Fixed-price orders, each paid through an escrow with the same id. Work is paid per part against receipts, like any
+//! task, but only to the seller and at the listed price. Content is paid when the buyer accepts it, or through an
+//! undisputed claim.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -18,59 +19,59 @@ use crate::features::topology::NodeRecord;
 use crate::features::{quota, reputation};
 use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Limit, Mismatch, Missing, Owned, Rejection, SelfAction, within};
 use crate::types::{AccountId, AgentId, EscrowId, Hash, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// Orders of one listing that are open at once, at most.
 pub const MAX_OPEN_ORDERS: u32 = 256;
 
-/// Orders what is listed and locks its price. The order and its escrow are named by this transaction's id.
+/// Places an order for a listing and locks its price. The order and its escrow take this transaction's id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct PlaceOrder {
     pub listing: Hash,
-    /// The most that is paid for one use or one part; refused when it costs more.
+    /// Maximum price per use or per task part. The order is rejected if the listed price is higher.
     pub max_price: Uftns,
-    /// The work, when work is ordered; nothing for content.
+    /// The task to run. Absent when ordering content.
     pub work: Option<OrderedWork>,
-    /// What is not paid by this block time goes back by itself, at most a year from now.
+    /// Block time at which unpaid funds are refunded automatically, at most a year from now.
     pub release_deadline: TimeMs,
 }
 
-/// Work to be done at a listed price.
+/// A task ordered at a listed price.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OrderedWork {
-    /// Names the task among its opener's; receipts repeat it.
+    /// Task id, chosen by the opener. Receipts must match it.
     pub task: Hash,
-    /// Hash of the wasm module that runs.
+    /// Hash of the wasm module to run.
     pub module: Hash,
-    /// Pieces that are done and paid one by one, 1 to [`MAX_PARTS`](crate::features::escrow::MAX_PARTS).
+    /// Number of parts, each run and paid separately: 1 to [`MAX_PARTS`](crate::features::escrow::MAX_PARTS).
     pub parts: u32,
-    /// Held for the carbon charge, the premium and royalties of one part, as for every escrow.
+    /// Reserve per part for the carbon charge, premium and royalties, as in any escrow.
     pub reserve_per_part: Uftns,
 }
 
-/// The seller says that content was handed over and asks for its price. Answers with a bond, as for every claim.
+/// Claims payment for delivered content. The seller needs a bond, as for any claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ClaimDelivery {
     pub order: EscrowId,
 }
 
-/// The buyer has the content, and pays it.
+/// Confirms that the buyer received the content, and releases the payment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AcceptDelivery {
     pub order: EscrowId,
 }
 
-/// Rates an order, once, by whoever paid for it; moves the seller's reputation.
+/// Rates an order and adjusts the seller's reputation. Only the buyer can rate it, once, after paying.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RateOrder {
     pub order: EscrowId,
-    /// 1 to 5.
+    /// Rating, from 1 to 5.
     pub stars: u8,
 }
 
-/// Something listed was ordered.
+/// An order was placed.
 #[derive(
     Debug,
     Clone,
@@ -86,16 +87,16 @@ pub struct RateOrder {
 )]
 #[error("{locked} locked in escrow {order} for listing {listing} of {seller}")]
 pub struct Ordered {
-    /// Names the order and its escrow.
+    /// Id of the order and of its escrow.
     pub order: EscrowId,
     pub listing: Hash,
-    /// From whom.
+    /// The seller's account.
     pub seller: AccountId,
-    /// What was locked.
+    /// The amount locked.
     pub locked: Uftns,
 }
 
-/// A buyer accepted content.
+/// A buyer accepted the delivery of content.
 #[derive(
     Debug,
     Clone,
@@ -112,9 +113,9 @@ pub struct Ordered {
 #[error("delivery of order {order} accepted, {price} paid, {fee} of it to the market")]
 pub struct DeliveryAccepted {
     pub order: EscrowId,
-    /// What was paid.
+    /// The amount paid.
     pub price: Uftns,
-    /// The market's share of it.
+    /// The market fee, included in the price.
     pub fee: Uftns,
 }
 
@@ -135,16 +136,16 @@ pub struct DeliveryAccepted {
 #[error("order {order} of {seller} rated with {stars} of 5")]
 pub struct OrderRated {
     pub order: EscrowId,
-    /// Whose reputation moved.
+    /// The seller whose reputation was adjusted.
     pub seller: AccountId,
-    /// 1 to 5.
+    /// Rating, from 1 to 5.
     pub stars: u8,
 }
 
 impl PlaceOrder {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Ordered, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Ordered, ExecError> {
         let parts = self.work.map_or(1, |work| work.parts);
-        within("parts", u64::from(parts), 1, u64::from(MAX_PARTS))?;
+        within(Field::Parts, u64::from(parts), 1, u64::from(MAX_PARTS))?;
         let (deadline, time, latest) = (self.release_deadline, working.now, working.now.plus_ms(MAX_ESCROW_MS));
         if deadline <= time {
             return Err(Rejection::DeadlinePassed { deadline, time }.into());
@@ -184,35 +185,36 @@ impl PlaceOrder {
         Ok(Ordered { order: call.id, listing: self.listing, seller: order.seller, locked })
     }
 
-    fn check_listing(&self, working: &Working<'_>, call: &Call<'_>, record: &ListingRecord) -> Result<(), Rejection> {
+    fn check_listing(
+        &self,
+        working: &WorkingState<'_>,
+        call: &Call<'_>,
+        record: &ListingRecord,
+    ) -> Result<(), Rejection> {
         if record.seller == call.account {
-            return Err(Rejection::SelfReference("seller".into()));
+            return Err(Rejection::SelfReference(SelfAction::Order));
         }
         if record.safety == Safety::Unsafe {
             return Err(Rejection::UnsafeListing(self.listing));
         }
         if !record.is_open(working.now) {
-            return Err(Rejection::AlreadyDone("this listing was closed".into()));
+            return Err(Rejection::AlreadyDone(Done::ListingClosed));
         }
-        within("price (uFTNS)", record.terms.price.0, 0, self.max_price.0)?;
+        within(Field::Price, record.terms.price.0, 0, self.max_price.0)?;
         if record.kind.is_work() != self.work.is_some() {
-            let named = |work| if work { "a task" } else { "no task" };
-            return Err(Rejection::ListingMismatch {
-                field: "order".into(),
-                found: named(self.work.is_some()).into(),
-                expected: format!("{} for {}", named(record.kind.is_work()), record.kind.as_str()),
-            });
+            let mismatch = if self.work.is_some() { Mismatch::TaskNotAllowed } else { Mismatch::TaskRequired };
+            return Err(Rejection::ListingMismatch(mismatch));
         }
         if record.open_orders >= MAX_OPEN_ORDERS {
             let (found, max) = (u64::from(record.open_orders), u64::from(MAX_OPEN_ORDERS));
-            return Err(Rejection::TooMany { what: "open orders of this listing".into(), found, max });
+            return Err(Rejection::TooMany { what: Limit::OpenOrders, found, max });
         }
         Ok(())
     }
 
     fn escrow(
         &self,
-        working: &Working<'_>,
+        working: &WorkingState<'_>,
         call: &Call<'_>,
         record: &ListingRecord,
         (parts, locked): (u32, Uftns),
@@ -240,45 +242,42 @@ impl PlaceOrder {
 }
 
 /// The order behind an escrow, if there is one.
-pub(crate) fn order_of(working: &Working<'_>, escrow: &EscrowId) -> Result<Option<OrderRecord>, Stop> {
+pub(crate) fn order_of(working: &WorkingState<'_>, escrow: &EscrowId) -> Result<Option<OrderRecord>, ExecError> {
     Ok(working.read(&OrderRecord::key(escrow))?)
 }
 
-fn order(working: &Working<'_>, id: &EscrowId) -> Result<OrderRecord, Stop> {
-    let unknown = || Rejection::Unknown { what: "order".into(), id: id.to_string() };
-    Ok(order_of(working, id)?.ok_or_else(unknown)?)
+fn order(working: &WorkingState<'_>, id: &EscrowId) -> Result<OrderRecord, ExecError> {
+    let unknown = Rejection::Unknown(Missing::Order(*id));
+    Ok(order_of(working, id)?.ok_or(unknown)?)
 }
 
 /// As [`order`], of content.
-fn content_order(working: &Working<'_>, id: &EscrowId) -> Result<OrderRecord, Stop> {
+fn content_order(working: &WorkingState<'_>, id: &EscrowId) -> Result<OrderRecord, ExecError> {
     let order = order(working, id)?;
     if order.kind.is_work() {
-        return Err(Rejection::Unknown { what: "content of order".into(), id: id.to_string() }.into());
+        return Err(Rejection::Unknown(Missing::OrderContent(*id)).into());
     }
     Ok(order)
 }
 
 /// Whether this host and agent may be paid from an escrow: an order pays its seller alone.
 pub(crate) fn check_seller(
-    working: &Working<'_>,
+    working: &WorkingState<'_>,
     escrow: &EscrowId,
     host: &NodeRecord,
     agent: AgentId,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let Some(order) = order_of(working, escrow)? else { return Ok(()) };
     if !order.kind.is_work() {
-        return Err(Rejection::Unknown { what: "task of order".into(), id: escrow.to_string() }.into());
+        return Err(Rejection::Unknown(Missing::OrderTask(*escrow)).into());
     }
     if order.seller != host.account {
-        return Err(Rejection::NotOwner { what: "the order".into(), owner: order.seller }.into());
+        return Err(Rejection::NotOwner { what: Owned::Order, owner: order.seller }.into());
     }
     match order.kind {
-        ListingKind::Agent(ordered) if ordered != agent => Err(Rejection::ListingMismatch {
-            field: "agent".into(),
-            found: agent.to_string(),
-            expected: ordered.to_string(),
+        ListingKind::Agent(ordered) if ordered != agent => {
+            Err(Rejection::ListingMismatch(Mismatch::Agent { found: agent, expected: ordered }).into())
         }
-        .into()),
         _ => Ok(()),
     }
 }
@@ -290,13 +289,13 @@ pub(crate) fn fee(order: &OrderRecord, paid: Uftns) -> Uftns {
 }
 
 /// A part was paid.
-pub(crate) fn part_paid(working: &mut Working<'_>, id: &EscrowId, mut order: OrderRecord) {
+pub(crate) fn part_paid(working: &mut WorkingState<'_>, id: &EscrowId, mut order: OrderRecord) {
     order.paid_parts = order.paid_parts.saturating_add(1);
     working.write(OrderRecord::key(id), &order);
 }
 
 /// The escrow of an order was closed: its listing may take another.
-pub(crate) fn order_closed(working: &mut Working<'_>, id: &EscrowId) -> Result<(), Stop> {
+pub(crate) fn order_closed(working: &mut WorkingState<'_>, id: &EscrowId) -> Result<(), ExecError> {
     let Some(order) = order_of(working, id)? else { return Ok(()) };
     let mut record: ListingRecord = working.must_read(&ListingRecord::key(&order.listing))?;
     record.open_orders = record.open_orders.saturating_sub(1);
@@ -305,10 +304,10 @@ pub(crate) fn order_closed(working: &mut Working<'_>, id: &EscrowId) -> Result<(
 }
 
 impl ClaimDelivery {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<PartClaimed, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PartClaimed, ExecError> {
         let order = content_order(working, &self.order)?;
         if order.seller != call.account {
-            return Err(Rejection::NotOwner { what: "the order".into(), owner: order.seller }.into());
+            return Err(Rejection::NotOwner { what: Owned::Order, owner: order.seller }.into());
         }
         let escrow: Escrow = working.must_read(&Escrow::key(&self.order))?;
         if escrow.status != EscrowStatus::Open {
@@ -320,7 +319,7 @@ impl ClaimDelivery {
 }
 
 impl AcceptDelivery {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<DeliveryAccepted, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<DeliveryAccepted, ExecError> {
         content_order(working, &self.order)?;
         let escrow = own_open_escrow(working, call, &self.order)?;
         let price = settle_delivery(working, &self.order, escrow)?;
@@ -329,7 +328,11 @@ impl AcceptDelivery {
 }
 
 /// Pays content: the market's share to the treasury, the rest to its owners and up its provenance.
-pub(crate) fn settle_delivery(working: &mut Working<'_>, id: &EscrowId, mut escrow: Escrow) -> Result<Price, Stop> {
+pub(crate) fn settle_delivery(
+    working: &mut WorkingState<'_>,
+    id: &EscrowId,
+    mut escrow: Escrow,
+) -> Result<Price, ExecError> {
     let order = content_order(working, id)?;
     let amount = std::mem::take(&mut escrow.locked);
     working.uncount_locked(amount)?;
@@ -339,7 +342,7 @@ pub(crate) fn settle_delivery(working: &mut Working<'_>, id: &EscrowId, mut escr
     let record = count_use(working, &order.content, &order.buyer, ImpactKind::Download, true)?;
     let earned = Earned::by_one(&record, Uftns(amount.0.saturating_sub(fee.0)), &order.buyer);
     pay_royalties(working, &order.content, &earned)?;
-    working.judge(&order.seller, reputation::PAID, id)?;
+    working.adjust_reputation(&order.seller, reputation::PAID, id)?;
     escrow.mark_released(0);
     escrow.status = EscrowStatus::Settled;
     working.write(Escrow::key(id), &escrow);
@@ -350,17 +353,17 @@ pub(crate) fn settle_delivery(working: &mut Working<'_>, id: &EscrowId, mut escr
 }
 
 impl RateOrder {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<OrderRated, Stop> {
-        within("stars", u64::from(self.stars), 1, 5)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<OrderRated, ExecError> {
+        within(Field::Stars, u64::from(self.stars), 1, 5)?;
         let mut order = order(working, &self.order)?;
         if order.buyer != call.account {
-            return Err(Rejection::NotOwner { what: "the order".into(), owner: order.buyer }.into());
+            return Err(Rejection::NotOwner { what: Owned::Order, owner: order.buyer }.into());
         }
         if order.paid_parts == 0 {
-            return Err(Rejection::Unknown { what: "payment of order".into(), id: self.order.to_string() }.into());
+            return Err(Rejection::Unknown(Missing::OrderPayment(self.order)).into());
         }
         if order.stars.is_some() {
-            return Err(Rejection::AlreadyDone("this order was rated".into()).into());
+            return Err(Rejection::AlreadyDone(Done::OrderRated).into());
         }
         order.stars = Some(self.stars);
         working.write(OrderRecord::key(&self.order), &order);
@@ -368,7 +371,7 @@ impl RateOrder {
         record.stars = record.stars.saturating_add(u64::from(self.stars));
         record.ratings = record.ratings.saturating_add(1);
         working.write(ListingRecord::key(&order.listing), &record);
-        working.judge(&order.seller, reputation::rated(self.stars), &self.order)?;
+        working.adjust_reputation(&order.seller, reputation::rated(self.stars), &self.order)?;
         Ok(OrderRated { order: self.order, seller: order.seller, stars: self.stars })
     }
 }

@@ -8,24 +8,24 @@ use super::ListingKind;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, Hash};
 
-/// One order, at the terms that held when it was made.
+/// An order, with the terms that applied when it was placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OrderRecord {
-    /// What was ordered.
+    /// Id of the listing that was ordered.
     pub listing: Hash,
-    /// Its kind.
+    /// The kind of the listing.
     pub kind: ListingKind,
-    /// The content, or the description of the work.
+    /// Hash of the content, or of the description of the work.
     pub content: Hash,
-    /// Who pays.
+    /// The account that pays.
     pub buyer: AccountId,
-    /// Who is paid, and nobody else.
+    /// The only account that the order can pay.
     pub seller: AccountId,
-    /// The market's share of what the seller is paid, parts per million.
+    /// The market fee on payments to the seller, in parts per million.
     pub fee_ppm: u32,
-    /// Parts that were paid.
+    /// Number of parts paid.
     pub paid_parts: u32,
-    /// 1 to 5, once rated.
+    /// The buyer's rating from 1 to 5, once given.
     pub stars: Option<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! Payments, at once and at later times.
+//! Immediate and scheduled payments.
 
 pub(crate) mod schedule;
 mod schedule_record;

@@ -1,4 +1,4 @@
-//! Payments at later times, whose money is set aside at once.
+//! Scheduled payments. The full amount is locked when the schedule is created.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,43 +8,43 @@ use super::ScheduleRecord;
 use super::transfer::MAX_MEMO_BYTES;
 use crate::outcome::DueEvent;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Missing, Owned, Rejection, SelfAction, within};
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Payments of one schedule, at most.
+/// Maximum number of payments in a schedule.
 pub const MAX_SCHEDULED: u32 = 1_000;
-/// From one payment to the next, at least: a minute.
+/// Minimum interval between payments: one minute.
 pub const MIN_INTERVAL_MS: u64 = 60_000;
-/// The last payment lies at most two years ahead.
+/// Maximum time until the last payment: two years.
 pub const MAX_SCHEDULE_MS: u64 = 2 * 365 * 24 * 3_600 * 1_000;
-/// While everything is frozen, a payment is tried again after so long.
+/// Retry interval for a payment during a global freeze.
 const FROZEN_RETRY_MS: u64 = 1_000;
 
-/// Sets aside `times` x `amount` and pays it out at its times. Named by this transaction's id.
+/// Locks `times` x `amount` and pays it out on schedule. The schedule id is this transaction's id.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Schedule {
-    /// Who receives; not the account itself.
+    /// The recipient. Must not be the sender.
     pub to: AccountId,
-    /// Each time, more than nothing.
+    /// Amount per payment. Must be positive.
     pub amount: Uftns,
-    /// 1 to [`MAX_SCHEDULED`].
+    /// Number of payments, 1 to [`MAX_SCHEDULED`].
     pub times: u32,
-    /// Later than the block it is taken in.
+    /// Time of the first payment. Must be after the time of the block that includes the transaction.
     pub first_at: TimeMs,
-    /// At least [`MIN_INTERVAL_MS`]; 0 when there is one payment.
+    /// Interval between payments, at least [`MIN_INTERVAL_MS`]. May be 0 for a single payment.
     pub every_ms: u64,
-    /// At most [`MAX_MEMO_BYTES`](crate::features::payments::transfer::MAX_MEMO_BYTES).
+    /// Free text, at most [`MAX_MEMO_BYTES`](crate::features::payments::transfer::MAX_MEMO_BYTES) bytes.
     pub memo: String,
 }
 
-/// Calls off what is still to come and takes the money back.
+/// Cancels the remaining payments of a schedule and refunds them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Unschedule {
     pub schedule: Hash,
 }
 
-/// Payments were set aside.
+/// A payment schedule was created.
 #[derive(
     Debug,
     Clone,
@@ -58,14 +58,14 @@ pub struct Unschedule {
     Deserialize,
     JsonSchema,
 )]
-#[error("{locked} set aside for schedule {schedule}")]
+#[error("{locked} locked for schedule {schedule}")]
 pub struct Scheduled {
     pub schedule: Hash,
-    /// How much in all.
+    /// The total amount locked.
     pub locked: Uftns,
 }
 
-/// Payments were called off.
+/// A payment schedule was cancelled.
 #[derive(
     Debug,
     Clone,
@@ -79,30 +79,30 @@ pub struct Scheduled {
     Deserialize,
     JsonSchema,
 )]
-#[error("schedule {schedule} called off, {returned} returned")]
+#[error("schedule {schedule} cancelled, {returned} returned")]
 pub struct Unscheduled {
     pub schedule: Hash,
-    /// What came back.
+    /// The amount refunded.
     pub returned: Uftns,
 }
 
 impl Schedule {
-    /// What is set aside; nothing when it does not fit.
+    /// Returns the total amount to lock, or `None` on overflow.
     #[must_use]
     pub fn total(&self) -> Option<Uftns> {
         self.amount.checked_mul(u64::from(self.times))
     }
 
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Scheduled, Stop> {
-        within("memo (bytes)", self.memo.len() as u64, 0, MAX_MEMO_BYTES as u64)?;
-        within("times", u64::from(self.times), 1, u64::from(MAX_SCHEDULED))?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Scheduled, ExecError> {
+        within(Field::Memo, self.memo.len() as u64, 0, MAX_MEMO_BYTES as u64)?;
+        within(Field::Payments, u64::from(self.times), 1, u64::from(MAX_SCHEDULED))?;
         let least = if self.times == 1 { 0 } else { MIN_INTERVAL_MS };
-        within("every_ms", self.every_ms, least, MAX_SCHEDULE_MS)?;
+        within(Field::Interval, self.every_ms, least, MAX_SCHEDULE_MS)?;
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
         if self.to == call.account {
-            return Err(Rejection::SelfReference("receiver".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::Send).into());
         }
         let time = working.now;
         if self.first_at <= time {
@@ -131,12 +131,12 @@ impl Schedule {
 }
 
 impl Unschedule {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Unscheduled, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Unscheduled, ExecError> {
         let key = ScheduleRecord::key(&self.schedule);
-        let unknown = || Rejection::Unknown { what: "schedule".into(), id: self.schedule.to_string() };
-        let record: ScheduleRecord = working.read(&key)?.ok_or_else(unknown)?;
+        let unknown = Rejection::Unknown(Missing::Schedule(self.schedule));
+        let record: ScheduleRecord = working.read(&key)?.ok_or(unknown)?;
         if record.from != call.account {
-            return Err(Rejection::NotOwner { what: "schedule".into(), owner: record.from }.into());
+            return Err(Rejection::NotOwner { what: Owned::Schedule, owner: record.from }.into());
         }
         let returned = record.amount.checked_mul(u64::from(record.left)).ok_or(Rejection::AmountOverflow)?;
         working.unlock(&call.account, returned)?;
@@ -145,8 +145,8 @@ impl Unschedule {
     }
 }
 
-/// Makes the next payment. A schedule that was called off is gone; its entry in the queue finds nothing.
-pub(crate) fn pay_due(working: &mut Working<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Makes the next payment. Does nothing if the schedule has been cancelled.
+pub(crate) fn pay_due(working: &mut WorkingState<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
     let key = ScheduleRecord::key(id);
     let Some(mut record) = working.read::<ScheduleRecord>(&key)? else { return Ok(()) };
     if working.globals().frozen_since.is_some() {
@@ -160,7 +160,7 @@ pub(crate) fn pay_due(working: &mut Working<'_>, id: &Hash, events: &mut Vec<Due
         working.remove(key);
         return Ok(());
     }
-    // From its planned time, so that delays do not add up.
+    // Count from the planned time, so that delays do not accumulate.
     record.next_at = record.next_at.plus_ms(record.every_ms);
     working.schedule(record.next_at, &Due::Payment(*id));
     working.write(key, &record);

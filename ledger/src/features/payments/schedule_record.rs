@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
 
-/// Payments to come; their money is set aside.
+/// The remaining payments of a schedule. Their funds are locked.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ScheduleRecord {
-    /// Who pays, and may call it off.
+    /// The payer, who may cancel the schedule.
     pub from: AccountId,
-    /// Who is paid.
+    /// The recipient.
     pub to: AccountId,
-    /// Each time.
+    /// Amount per payment.
     pub amount: Uftns,
-    /// Payments still to come; at nothing the record goes away.
+    /// Number of payments remaining. The record is deleted when it reaches zero.
     pub left: u32,
-    /// When the next is due.
+    /// Time of the next payment.
     pub next_at: TimeMs,
-    /// From one to the next, in ms of block time.
+    /// Interval between payments, in ms of block time.
     pub every_ms: u64,
     pub memo: String,
 }
 
 impl ScheduleRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cp";
 
     pub(crate) fn key(id: &Hash) -> Vec<u8> {

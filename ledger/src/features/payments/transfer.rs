@@ -1,46 +1,46 @@
-//! Payments.
+//! Single and batch transfers.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Rejection, within};
 use crate::types::{AccountId, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Bytes of a memo, at most.
+/// Maximum length of a memo, in bytes.
 pub const MAX_MEMO_BYTES: usize = 128;
-/// Payments in one batch, at most.
+/// Maximum number of payments in a batch.
 pub const MAX_TRANSFERS: usize = 1_000;
 
 /// Pays one account.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Transfer {
-    /// Who receives; created when it does not exist.
+    /// The recipient. The account is created if it does not exist.
     pub to: AccountId,
-    /// More than nothing.
+    /// The amount. Must be positive.
     pub amount: Uftns,
-    /// At most [`MAX_MEMO_BYTES`].
+    /// Free text, at most [`MAX_MEMO_BYTES`] bytes.
     pub memo: String,
 }
 
 /// One payment of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TransferItem {
-    /// Who receives.
+    /// The recipient.
     pub to: AccountId,
-    /// More than nothing.
+    /// The amount. Must be positive.
     pub amount: Uftns,
 }
 
-/// Pays several accounts, all or nothing.
+/// Pays several accounts atomically.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct BatchTransfer {
-    /// 1 to [`MAX_TRANSFERS`], in order.
+    /// 1 to [`MAX_TRANSFERS`] payments, executed in order.
     pub transfers: Vec<TransferItem>,
 }
 
-/// Money moved.
+/// Tokens were transferred.
 #[derive(
     Debug,
     Clone,
@@ -54,25 +54,25 @@ pub struct BatchTransfer {
     Deserialize,
     JsonSchema,
 )]
-#[error("{amount} transferred{}", if *transfers == 1 { String::new() } else { format!(" to {transfers} receivers") })]
+#[error("{amount} transferred{}", if *transfers == 1 { String::new() } else { format!(" to {transfers} recipients") })]
 pub struct Transferred {
-    /// In all.
+    /// The total amount.
     pub amount: Uftns,
-    /// To so many receivers.
+    /// Number of recipients.
     pub transfers: u32,
 }
 
 impl Transfer {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Transferred, Stop> {
-        within("memo (bytes)", self.memo.len() as u64, 0, MAX_MEMO_BYTES as u64)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Transferred, ExecError> {
+        within(Field::Memo, self.memo.len() as u64, 0, MAX_MEMO_BYTES as u64)?;
         pay(working, &call.account, &self.to, self.amount)?;
         Ok(Transferred { amount: self.amount, transfers: 1 })
     }
 }
 
 impl BatchTransfer {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Transferred, Stop> {
-        within("transfers", self.transfers.len() as u64, 1, MAX_TRANSFERS as u64)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Transferred, ExecError> {
+        within(Field::Transfers, self.transfers.len() as u64, 1, MAX_TRANSFERS as u64)?;
         let mut amount = Uftns::ZERO;
         let mut transfers = 0_u32;
         for item in &self.transfers {
@@ -84,7 +84,7 @@ impl BatchTransfer {
     }
 }
 
-fn pay(working: &mut Working<'_>, from: &AccountId, to: &AccountId, amount: Uftns) -> Result<(), Stop> {
+fn pay(working: &mut WorkingState<'_>, from: &AccountId, to: &AccountId, amount: Uftns) -> Result<(), ExecError> {
     if amount.is_zero() {
         return Err(Rejection::ZeroAmount.into());
     }

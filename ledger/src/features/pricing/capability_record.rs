@@ -1,4 +1,4 @@
-//! Capabilities: who has them, what they are used for, what a unit of work costs that needs them.
+//! Pricing records: supply, usage and unit price per capability, and volume per requester.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -6,25 +6,25 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Capabilities, TimeMs, Uftns};
 
-/// A capability on the market.
+/// Supply, usage and price of one capability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct CapabilityRecord {
-    /// Agents that have it.
+    /// Number of agents with the capability.
     pub agents: u64,
-    /// Of one unit of work, in millionths of a uFTNS.
+    /// Price of one unit of work, in millionths of a uFTNS.
     pub price: u64,
-    /// The price at the beginning of the period: within it, the price stays within half of that.
+    /// The price at the start of the period. During the period, `price` stays within 50 % of this value.
     pub anchor: u64,
-    /// The period `anchor` is of, counted from 1970.
+    /// The period in which `anchor` was set, in days since 1970.
     pub period: u64,
-    /// When the running step ends and the price moves.
+    /// Time of the next price adjustment. The interval between two adjustments is called a step.
     pub step_ends: TimeMs,
-    /// Units paid in the running step.
+    /// Units of work paid for since the last price adjustment.
     pub used: u64,
 }
 
 impl CapabilityRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cA";
 
     pub(crate) fn key(capability: Capabilities) -> Vec<u8> {
@@ -32,21 +32,21 @@ impl CapabilityRecord {
     }
 }
 
-/// What a requester has used in the running and the last period.
+/// A requester's usage in the current and the previous period.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct VolumeRecord {
-    /// The running one, counted from 1970.
+    /// The current period, counted from 1970.
     pub period: u64,
-    /// Units in it.
+    /// Units used in the current period.
     pub units: u64,
-    /// Units in the one before.
+    /// Units used in the previous period.
     pub before: u64,
-    /// What discounts for its region took off in the running one.
+    /// Regional discounts received in the current period.
     pub discounted: Uftns,
 }
 
 impl VolumeRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cV";
 
     pub(crate) fn key(account: &AccountId) -> Vec<u8> {
@@ -55,7 +55,7 @@ impl VolumeRecord {
 }
 
 impl VolumeRecord {
-    /// The same in a later period.
+    /// Advances the record to a later period.
     #[must_use]
     pub(crate) const fn in_period(self, period: u64) -> Self {
         match period.saturating_sub(self.period) {

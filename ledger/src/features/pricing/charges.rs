@@ -1,82 +1,83 @@
-//! What is set aside beside the price of a part, so that whatever it may be charged is paid in full.
+//! The reserve that an escrow holds on top of a part's price, so that all charges can be paid in full.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::features::content::{ContentRecord, most_royalty_ppm};
+use crate::features::content::{ContentRecord, max_royalty_ppm};
 use crate::parameters::{Parameter, Parameters};
 use crate::rejection::Rejection;
 use crate::types::Uftns;
 
 const PPM: u128 = 1_000_000;
 
-/// What a task's charges are counted with: as in force when its money was set aside, whatever is voted later.
+/// The rates for a task's charges. They are fixed when the escrow opens; later votes do not affect them.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct ChargeTerms {
     /// Price of a gram of CO2e, in uFTNS.
     pub carbon_price: u64,
-    /// Premium in ppm of the base; nothing for a requester in the access list.
+    /// Premium in ppm of the base price. Zero if the requester's region is on the access list.
     pub premium_ppm: u64,
-    /// The most that the module may ask as its royalty, in ppm of the base.
+    /// Maximum royalty for the task's WebAssembly module, in ppm of the base price.
     pub royalty_ppm: u64,
 }
 
-/// What a part needs beside its price.
+/// The reserve that one part needs on top of its price.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reserve {
-    /// Of the whole price.
+    /// Reserve for the premium on the full price.
     pub premium: Uftns,
-    /// For what its module may ask.
+    /// Reserve for the module's maximum royalty.
     pub royalty: Uftns,
-    /// For the footprint that so much work is reckoned to have.
+    /// Reserve for the carbon charge, based on the estimated footprint.
     pub carbon: Uftns,
 }
 
 impl ChargeTerms {
-    /// Those in force for a requester in the access list, or outside it, and a module of this content.
+    /// Returns the current rates. `access` is true if the requester's region is on the access list. `module` is the
+    /// module's content record, if any.
     #[must_use]
     pub fn now(parameters: &Parameters, access: bool, module: Option<&ContentRecord>) -> Self {
         Self {
             carbon_price: parameters.get(Parameter::CarbonPrice),
             premium_ppm: if access { 0 } else { parameters.get(Parameter::PremiumPpm) },
-            royalty_ppm: module.map_or(0, |content| most_royalty_ppm(content.royalty_ppm)),
+            royalty_ppm: module.map_or(0, |content| max_royalty_ppm(content.royalty_ppm)),
         }
     }
 
-    /// The charge for a footprint, rounded up.
+    /// Returns the charge for a footprint, rounded up.
     #[must_use]
     pub fn carbon(&self, carbon_ug: u64) -> Uftns {
         amount(u128::from(carbon_ug).saturating_mul(u128::from(self.carbon_price)).div_ceil(PPM))
     }
 
-    /// The premium on a base, rounded up.
+    /// Returns the premium on a base price, rounded up.
     #[must_use]
     pub fn premium(&self, base: Uftns) -> Uftns {
         amount(u128::from(base.0).saturating_mul(u128::from(self.premium_ppm)).div_ceil(PPM))
     }
 
-    /// The most that the module may ask of a base, rounded up.
+    /// Returns the maximum royalty on a base price, rounded up.
     #[must_use]
     pub fn royalty(&self, base: Uftns) -> Uftns {
         amount(u128::from(base.0).saturating_mul(u128::from(self.royalty_ppm)).div_ceil(PPM))
     }
 
-    /// What a part needs beside a price of at most `price`.
+    /// Returns the reserve needed for a part that costs at most `price`.
     #[must_use]
     pub fn reserve(&self, price: Uftns, parameters: &Parameters) -> Reserve {
-        // At a unit price of nothing any amount of work costs nothing; it is reckoned as one unit.
+        // If the unit price is zero, the number of units cannot be derived from the price. Assume one unit.
         let units = price.0.checked_div(parameters.get(Parameter::TaskUnitPrice)).unwrap_or(1).max(1);
         let carbon_ug = units.saturating_mul(parameters.get(Parameter::CarbonReserveUg));
         Reserve { premium: self.premium(price), royalty: self.royalty(price), carbon: self.carbon(carbon_ug) }
     }
 
-    /// Refuses a footprint whose charge, beside premium and royalty on all of `price`, `reserved` does not hold.
+    /// Checks that `reserved` covers the carbon charge plus the premium and royalty on the full `price`.
     ///
     /// # Errors
-    /// [`Rejection::ReserveShort`], with what would be needed.
+    /// Returns [`Rejection::ReserveShort`] with the required reserve.
     pub fn must_cover(&self, price: Uftns, reserved: Uftns, carbon_ug: u64) -> Result<(), Rejection> {
         let carbon = self.carbon(carbon_ug);
         let needed = Reserve { premium: self.premium(price), royalty: self.royalty(price), carbon }.total();
@@ -85,7 +86,7 @@ impl ChargeTerms {
 }
 
 impl Reserve {
-    /// All of it.
+    /// Returns the sum of the three reserves.
     #[must_use]
     pub const fn total(&self) -> Uftns {
         Uftns(self.premium.0.saturating_add(self.royalty.0).saturating_add(self.carbon.0))

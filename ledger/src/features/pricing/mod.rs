@@ -1,4 +1,4 @@
-//! What work costs: by capability, hour and use, with its charges and discounts.
+//! Pricing of work by capability, time of day and volume, including charges and discounts.
 
 pub(crate) mod capability;
 mod capability_record;

@@ -1,4 +1,4 @@
-//! The true price of a task: base + carbon + premium - discount - green, and the royalty of what it runs on top.
+//! The full price of a task part: base price + carbon charge + premium + royalty - regional discount - green discount.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -10,74 +10,76 @@ use crate::types::Uftns;
 
 const PPM: u128 = 1_000_000;
 
-/// What a part of a task costs is decided by.
+/// The inputs for pricing one part of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PriceInput {
     /// Units of work.
     pub units: u64,
-    /// What one of them costs, in millionths of a uFTNS.
+    /// Price per unit, in millionths of a uFTNS.
     pub unit_price: u64,
-    /// Of the units, those that quota covers.
+    /// Number of units covered by quota.
     pub covered_units: u64,
-    /// What one of these costs, in millionths of a uFTNS.
+    /// Price per covered unit, in millionths of a uFTNS.
     pub covered_price: u64,
-    /// The most the worker is paid.
+    /// Maximum base price.
     pub base_limit: Uftns,
-    /// The most the requester pays in all; at least `base_limit`.
+    /// Maximum total that the requester pays. At least `base_limit`.
     pub limit: Uftns,
     /// Footprint in micrograms of CO2e.
     pub carbon_ug: u64,
     /// Renewable share of the host's energy, parts per million.
     pub renewable_ppm: u32,
-    /// Royalty of the module, parts per million of the base.
+    /// Royalty for the task's WebAssembly module, in parts per million of the base price.
     pub royalty_ppm: u64,
-    /// What charges are counted with.
+    /// The rates for the carbon charge, premium and royalty.
     pub terms: ChargeTerms,
     /// Whether the requester's region is attested and in the access list.
     pub access: bool,
-    /// What the access fund holds.
+    /// Funds available in the access fund.
     pub access_fund: Uftns,
-    /// What the carbon pool holds.
+    /// Funds available in the carbon pool.
     pub carbon_pool: Uftns,
 }
 
-/// How a price comes about.
+/// The breakdown of a part's price.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct Price {
-    /// To the worker, but for `fee` and `withheld`.
+    /// Base price. The worker receives it minus `fee` and `withheld`.
     pub base: Uftns,
-    /// To the carbon pool.
+    /// Carbon charge, paid into the carbon pool.
     pub carbon: Uftns,
-    /// To the access fund.
+    /// Premium, paid into the access fund.
     pub premium: Uftns,
-    /// From the access fund.
+    /// Regional discount, paid from the access fund.
     pub discount: Uftns,
-    /// From the carbon pool.
+    /// Green discount for using renewable energy, paid from the carbon pool.
     pub green: Uftns,
-    /// From the requester: base + carbon + premium + royalty - discount - green.
+    /// Total paid by the requester: base + carbon + premium + royalty - discount - green.
     pub total: Uftns,
-    /// What the reserve did not cover: of content registered after the money was set aside. All else is covered, or nothing is paid.
+    /// Charges that exceeded the escrow's reserve. Non-zero only if the WebAssembly module was registered as content
+    /// after the escrow opened. With any other shortfall, the part is not paid.
     pub uncovered: Uftns,
-    /// Discounts the funds could not pay.
+    /// Discounts left unpaid because the access fund or the carbon pool had too little.
     pub unfunded: Uftns,
-    /// Of the base, the market's share of an order.
+    /// Market fee on an order, deducted from the base price.
     pub fee: Uftns,
-    /// Of the base, to the carbon pool for credits that the worker owed and did not retire.
+    /// Amount withheld from the base price because the worker retired too few carbon credits. Paid into the carbon
+    /// pool.
     pub withheld: Uftns,
-    /// To the owners of the module and up its provenance.
+    /// Royalty for the owners of the WebAssembly module and of the content from which it is derived.
     pub royalty: Uftns,
 }
 
 impl Price {
-    /// What the worker is paid: the base but for the market's share and what is withheld.
+    /// Returns the worker's payout: the base price minus the market fee and the amount withheld.
     #[must_use]
     pub const fn payout(&self) -> Uftns {
         Uftns(self.base.0.saturating_sub(self.fee.0).saturating_sub(self.withheld.0))
     }
 
-    /// What not every part pays, each with a comma behind it.
+    /// Formats the optional price components that are non-zero, each followed by a comma.
     pub(crate) fn extras(&self) -> String {
         let extras =
             [("to the market", self.fee), ("withheld for credits", self.withheld), ("of royalty", self.royalty)];
@@ -86,9 +88,11 @@ impl Price {
     }
 }
 
-/// Prices a part. Charges round up, discounts and royalties round down; what funds lack is cut from discounts, what the reserve lacks
-/// from royalty, premium and carbon, in this order, never from the base. A part is paid only when its reserve holds what was to be expected
-/// ([`ChargeTerms::must_cover`]).
+/// Computes the price of a part.
+///
+/// Charges round up; discounts and royalties round down. Discounts shrink if the funds cannot pay them. If the reserve
+/// is too small, the royalty is cut first, then the premium, then the carbon charge, but never the base price. A part
+/// is paid only if its reserve covers the expected charges ([`ChargeTerms::must_cover`]).
 #[must_use]
 pub fn price(input: &PriceInput, parameters: &Parameters) -> Price {
     let get = |parameter| u128::from(parameters.get(parameter));
@@ -100,7 +104,7 @@ pub fn price(input: &PriceInput, parameters: &Parameters) -> Price {
     let green_ppm = share(get(Parameter::GreenPpm), u128::from(input.renewable_ppm));
     let green_due = share(base, green_ppm);
 
-    // Together the discounts never exceed the base: nobody is paid for asking.
+    // Cap the discounts at the base price, so that a requester never earns from a request.
     let discount = discount_due.min(u128::from(input.access_fund.0)).min(base);
     let green = green_due.min(u128::from(input.carbon_pool.0)).min(base.saturating_sub(discount));
     let room = u128::from(input.limit.0).saturating_add(discount).saturating_add(green).saturating_sub(base);
@@ -125,7 +129,7 @@ pub fn price(input: &PriceInput, parameters: &Parameters) -> Price {
     }
 }
 
-/// What the worker is due, rounded down once.
+/// Returns the base price, rounded down once at the end.
 fn base(input: &PriceInput) -> u128 {
     let cost = |units: u64, price: u64| u128::from(units).saturating_mul(u128::from(price));
     let covered = input.covered_units.min(input.units);

@@ -1,5 +1,5 @@
-//! What a unit of work costs: by capability, moving with how much of it is used, damped and bounded; with factors for the hour
-//! and for how much a requester uses.
+//! Dynamic unit pricing. Each capability's price rises and falls with its utilisation, gradually and within bounds. A
+//! peak-hour surcharge and a volume discount are applied on top.
 
 use super::{CapabilityRecord, VolumeRecord};
 use crate::fees::damped;
@@ -7,12 +7,13 @@ use crate::parameters::{Parameter, Parameters};
 use crate::types::{PERIOD_MS, TimeMs, period_of};
 
 const PPM: u64 = 1_000_000;
-/// A price stays between the voted one divided and multiplied by this.
+/// Maximum factor by which a price may differ from the reference price, in either direction. Governance sets the
+/// reference price.
 pub const PRICE_RANGE: u64 = 8;
 const HOUR_MS: u64 = 3_600_000;
 
 impl CapabilityRecord {
-    /// One that nobody has yet, at the voted price.
+    /// Creates a record with no agents, starting at the reference price.
     #[must_use]
     pub fn new(now: TimeMs, parameters: &Parameters) -> Self {
         let price = voted_price(parameters);
@@ -20,8 +21,8 @@ impl CapabilityRecord {
         Self { agents: 0, price, anchor: price, period, step_ends, used: 0 }
     }
 
-    /// The record as it stands at a time: every step that ended moved the price by at most an eighth towards where use meets its
-    /// target, and within a period by at most half of what it began with.
+    /// Advances the record to `now`. The price is adjusted once per `price_step_ms`, by at most 1/8, to steer usage
+    /// towards its target. Within a period, the price moves at most 50 % from its opening value.
     #[must_use]
     pub fn at(mut self, now: TimeMs, parameters: &Parameters) -> Self {
         let floor = voted_price(parameters).checked_div(PRICE_RANGE).unwrap_or(0);
@@ -34,13 +35,15 @@ impl CapabilityRecord {
             self.used = 0;
             self.enter(self.step_ends);
             self.step_ends = end_of_step(self.step_ends, parameters);
-            // Long idleness is told at once: a price at its floor stays, one at its least of the period waits for the next.
+            // Fast-forward through idle time. Without usage, a price at the absolute floor never changes. A price at
+            // this period's lower bound does not change until the next period.
             if idle && self.price == floor && self.step_ends <= now {
                 self.enter(now);
                 self.step_ends = end_of_step(now, parameters);
             } else if idle && self.price == self.anchor.div_ceil(2) {
                 let next = self.period.saturating_add(1).saturating_mul(PERIOD_MS);
-                // The end of the step in which the next period begins, if that is over.
+                // Skip to the first price adjustment of the next period, or to the first one after `now` if that is
+                // earlier.
                 let next = end_of_step(TimeMs(next.saturating_sub(1)), parameters);
                 self.step_ends = self.step_ends.max(next.min(end_of_step(now, parameters)));
             }
@@ -54,7 +57,7 @@ impl CapabilityRecord {
         }
     }
 
-    /// Units of a step at which the price stays as it is.
+    /// Returns the target usage per `price_step_ms`. At this usage the price does not change.
     fn target(&self, parameters: &Parameters) -> u64 {
         let capacity = u128::from(self.agents).saturating_mul(u128::from(parameters.get(Parameter::AgentStepUnits)));
         let target = capacity.saturating_mul(u128::from(parameters.get(Parameter::PriceTargetPpm)));
@@ -62,12 +65,13 @@ impl CapabilityRecord {
     }
 }
 
-/// What a unit costs one requester at one time, in millionths of a uFTNS, rounded down: price x hour x volume.
+/// Returns a requester's unit price at `now`, in millionths of a uFTNS, rounded down: price x peak factor x volume
+/// factor.
 #[must_use]
 pub fn unit_price(price: u64, now: TimeMs, volume: &VolumeRecord, parameters: &Parameters) -> u64 {
     let hour = now.0.checked_div(HOUR_MS).unwrap_or(0).checked_rem(24).unwrap_or(0);
     let (from, to) = (parameters.get(Parameter::PeakFromHour), parameters.get(Parameter::PeakToHour));
-    // Over midnight when it ends before it begins.
+    // Peak hours wrap around midnight if `from > to`.
     let peak = if from <= to { from <= hour && hour < to } else { from <= hour || hour < to };
     let more_ppm = if peak { parameters.get(Parameter::PeakPpm) } else { 0 };
     let full = parameters.get(Parameter::VolumeUnits).max(1);
@@ -81,7 +85,7 @@ fn end_of_step(now: TimeMs, parameters: &Parameters) -> TimeMs {
     TimeMs(now.0.checked_div(step_ms).unwrap_or(0).saturating_add(1).saturating_mul(step_ms))
 }
 
-/// The price of a unit as it was voted, in millionths of a uFTNS.
+/// Returns the unit price set by governance, in millionths of a uFTNS.
 #[must_use]
 pub(crate) fn voted_price(parameters: &Parameters) -> u64 {
     parameters.get(Parameter::TaskUnitPrice).saturating_mul(PPM)

@@ -1,4 +1,4 @@
-//! What tasks are for, and what follows for their turn when capacity is short.
+//! Task purposes, which determine scheduling priority when capacity is scarce.
 
 pub(crate) mod operations;
 mod priority;

@@ -1,4 +1,4 @@
-//! What a task is for: declared by its requester, corrected by reviewers.
+//! Operations to declare a task's purpose and to reclassify it.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -7,30 +7,31 @@ use serde::{Deserialize, Serialize};
 use super::{Purpose, PurposeRecord};
 use crate::features::escrow::Escrow;
 use crate::features::escrow::own::own_open_escrow;
-use crate::features::governance::Office;
+use crate::features::governance::ElectedRole;
 use crate::features::{quota, reputation};
 use crate::parameters::Parameter;
-use crate::rejection::Rejection;
+use crate::rejection::{Done, Missing, Rejection};
 use crate::types::{AccountId, EscrowId, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Declares what a task is for, once. Without it, general research.
+/// Declares a task's purpose, once. The default is general research.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DeclarePurpose {
     pub escrow: EscrowId,
     pub purpose: Purpose,
 }
 
-/// A reviewer's word that a declared purpose is false. Enough of them for the same purpose replace it; one that had put the task too
-/// high costs its requester.
+/// Reports that a task's declared purpose is false. The sender must be a reviewer. Once enough reviewers agree on the
+/// actual purpose, it replaces the declared one. If the declared purpose had a higher priority, the requester is
+/// penalised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReclassifyPurpose {
     pub escrow: EscrowId,
-    /// What it is for in truth.
+    /// The actual purpose.
     pub purpose: Purpose,
 }
 
-/// A purpose was declared, or is said to be another.
+/// A purpose was declared, or a reviewer proposed a different one.
 #[derive(
     Debug,
     Clone,
@@ -44,14 +45,14 @@ pub struct ReclassifyPurpose {
     Deserialize,
     JsonSchema,
 )]
-#[error("task of escrow {escrow} counts as {purpose}")]
+#[error("purpose of escrow {escrow} is {purpose}")]
 pub struct PurposeSet {
     pub escrow: EscrowId,
-    /// In force now.
+    /// The effective purpose.
     pub purpose: Purpose,
 }
 
-/// Reviewers found a declared purpose too high.
+/// Reviewers reclassified an overstated purpose, and the requester was penalised.
 #[derive(
     Debug,
     Clone,
@@ -66,59 +67,60 @@ pub struct PurposeSet {
     JsonSchema,
 )]
 #[error(
-    "task of escrow {escrow} counts as {purpose}; {account} pays {difference} for the difference and {penalty} on top"
+    "purpose of escrow {escrow} reclassified as {purpose}; {account} pays {difference} for the difference and \
+     a penalty of {penalty}"
 )]
 pub struct PurposeFalse {
     pub escrow: EscrowId,
-    /// In force now.
+    /// The effective purpose.
     pub purpose: Purpose,
-    /// Who had declared it, and pays.
+    /// The requester, who pays the penalty.
     pub account: AccountId,
-    /// What it pretended of the task's size.
+    /// The charge for the overstated priority, proportional to the task's value.
     pub difference: Uftns,
-    /// What it costs on top.
+    /// The additional penalty.
     pub penalty: Uftns,
 }
 
 impl DeclarePurpose {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<PurposeSet, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PurposeSet, ExecError> {
         let escrow = own_open_escrow(working, call, &self.escrow)?;
         let key = PurposeRecord::key(&self.escrow);
         if working.get(&key)?.is_some() {
-            return Err(Rejection::AlreadyDone("the purpose was declared".into()).into());
+            return Err(Rejection::AlreadyDone(Done::PurposeDeclared).into());
         }
         let record =
-            PurposeRecord { declared: self.purpose, in_force: self.purpose, words: Vec::new(), false_claim: false };
+            PurposeRecord { declared: self.purpose, in_force: self.purpose, reports: Vec::new(), false_claim: false };
         working.write(key, &record);
         quota::purpose_changed(working, &self.escrow, &escrow, None, self.purpose.yields())?;
         Ok(PurposeSet { escrow: self.escrow, purpose: self.purpose })
     }
 }
 
-/// What a reviewer's word led to.
+/// The effect of a reviewer's reclassification.
 pub(crate) enum PurposeJudged {
     Set(PurposeSet),
     False(PurposeFalse),
 }
 
 impl ReclassifyPurpose {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<PurposeJudged, Stop> {
-        working.must_hold(Office::Reviewer, &call.account)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PurposeJudged, ExecError> {
+        working.must_hold(ElectedRole::Reviewer, &call.account)?;
         let key = PurposeRecord::key(&self.escrow);
-        let unknown = || Rejection::Unknown { what: "declared purpose of escrow".into(), id: self.escrow.to_string() };
-        let mut record: PurposeRecord = working.read(&key)?.ok_or_else(unknown)?;
-        if record.words.contains(&(call.account, self.purpose)) || record.in_force == self.purpose {
-            return Err(Rejection::AlreadyDone("this was said".into()).into());
+        let unknown = Rejection::Unknown(Missing::Purpose(self.escrow));
+        let mut record: PurposeRecord = working.read(&key)?.ok_or(unknown)?;
+        if record.reports.contains(&(call.account, self.purpose)) || record.in_force == self.purpose {
+            return Err(Rejection::AlreadyDone(Done::PurposeReviewed).into());
         }
-        // A reviewer's later word replaces its earlier one.
-        record.words.retain(|(reviewer, _)| *reviewer != call.account);
-        record.words.push((call.account, self.purpose));
-        let alike = record.words.iter().filter(|(_, purpose)| *purpose == self.purpose).count() as u64;
+        // A reviewer's new report replaces its earlier one.
+        record.reports.retain(|(reviewer, _)| *reviewer != call.account);
+        record.reports.push((call.account, self.purpose));
+        let alike = record.reports.iter().filter(|(_, purpose)| *purpose == self.purpose).count() as u64;
         if alike >= working.parameter(Parameter::CreditReviewers) {
             let escrow: Escrow = working.must_read(&Escrow::key(&self.escrow))?;
             quota::purpose_changed(working, &self.escrow, &escrow, record.in_force.yields(), self.purpose.yields())?;
             record.in_force = self.purpose;
-            record.words.clear();
+            record.reports.clear();
             let access = working.has_access(&escrow.opener)?;
             if !record.false_claim && self.purpose.factor_milli(access) < record.declared.factor_milli(access) {
                 record.false_claim = true;
@@ -132,18 +134,20 @@ impl ReclassifyPurpose {
     }
 }
 
-/// A purpose that reviewers found too high, once a task: what it pretended of the task's size, a penalty, and reputation. Taken from
-/// what the requester has free; what is locked for workers stays theirs.
+/// Penalises a requester for an overstated purpose, once per task.
+///
+/// The requester pays a share of the task's value, in proportion to the overstatement. It also pays a penalty and loses
+/// reputation. Only its free balance is charged, never the funds locked for workers.
 fn punish(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     task: &EscrowId,
     escrow: &Escrow,
     record: &PurposeRecord,
     access: bool,
-) -> Result<PurposeFalse, Stop> {
+) -> Result<PurposeFalse, ExecError> {
     let size = u128::from(escrow.amount_per_part.0).saturating_mul(u128::from(escrow.parts));
     let (declared, found) = (record.declared.factor_milli(access), record.in_force.factor_milli(access));
-    let balance = working.look(&escrow.opener)?.map_or(Uftns::ZERO, |account| account.balance);
+    let balance = working.peek_account(&escrow.opener)?.map_or(Uftns::ZERO, |account| account.balance);
     let difference = share(size, declared.saturating_sub(found), declared).min(balance);
     let rest = Uftns(balance.0.saturating_sub(difference.0));
     let penalty = share(size, working.parameter(Parameter::PurposePenaltyPpm), 1_000_000).min(rest);
@@ -151,12 +155,12 @@ fn punish(
     working.debit(&escrow.opener, taken)?;
     let totals = &mut working.globals_mut().totals;
     totals.treasury = totals.treasury.checked_add(taken).ok_or(Rejection::AmountOverflow)?;
-    working.judge(&escrow.opener, reputation::FALSE_PURPOSE, task)?;
+    working.adjust_reputation(&escrow.opener, reputation::FALSE_PURPOSE, task)?;
     let (account, purpose) = (escrow.opener, record.in_force);
     Ok(PurposeFalse { escrow: *task, purpose, account, difference, penalty })
 }
 
-/// A share, rounded up.
+/// Returns `of * by / whole`, rounded up.
 fn share(of: u128, by: u64, whole: u64) -> Uftns {
     let scaled = of.saturating_mul(u128::from(by)).div_ceil(u128::from(whole.max(1)));
     Uftns(u64::try_from(scaled).unwrap_or(u64::MAX))

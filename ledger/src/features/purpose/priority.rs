@@ -1,32 +1,36 @@
-//! The order of queues when capacity is short. Never a price.
+//! Scheduling priority: orders queues when capacity is scarce. It never affects the price.
 
 use super::Purpose;
 
-/// What decides the place in a queue.
+/// The inputs that determine a task's scheduling priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchedulingPriority {
-    /// Declared, or as reviewers reclassified it.
+    /// The purpose, as declared or reclassified.
     pub purpose: Purpose,
     /// Whether the requester's region is attested and in the access list.
     pub access: bool,
-    /// Whether it is attested and in the vulnerable list.
+    /// Whether the requester's region is attested and in the list of vulnerable regions.
     pub vulnerable: bool,
-    /// Whether an emergency is declared for it.
+    /// Whether that region has an active emergency.
     pub emergency: bool,
-    /// Renewable share of the energy it would run on, parts per million.
+    /// Renewable share of the energy that the task would use, in parts per million.
     pub renewable_ppm: u32,
-    /// How long it has waited, in ms.
+    /// Time spent waiting, in ms.
     pub waited_ms: u64,
 }
 
-/// Emergencies multiply disaster response by this in their region.
+/// Priority multiplier for disaster response in a region with an emergency.
 const EMERGENCY: u64 = 5;
-/// Waiting so long is worth a thousandth: an hour is worth more than the most that anything fresh can have.
+/// Ageing rate: the priority rises by 0.001 per this many milliseconds of waiting. After an hour, a waiting task
+/// outranks any new task.
 const AGEING_MS: u64 = 50;
 
-/// Purpose x region (2.0 access list, 1.5 vulnerable, the higher) x (1 + renewable / 2), x 5 for disaster response in an
-/// emergency, plus what waiting adds; in thousandths, rounded down. Larger goes first. Waiting adds without bound, so whatever has
-/// waited an hour longer goes before anything else: everything runs in the end.
+/// Returns the priority in thousandths, rounded down. Higher values run first.
+///
+/// Priority = purpose factor x region factor x (1 + renewable share / 2) + a bonus for waiting time (ageing). The
+/// region factor is 2.0 for a region in the access list, 1.5 for any other vulnerable region, and 1.0 otherwise. During
+/// an emergency, the product is multiplied by 5 for disaster response. Ageing is unbounded, which prevents starvation:
+/// a task that has waited an hour longer than another always runs first.
 #[must_use]
 pub fn priority_milli(standing: &SchedulingPriority) -> u64 {
     let factor = standing.purpose.factor_milli(standing.access);

@@ -1,4 +1,4 @@
-//! What tasks are for.
+//! Task purposes and their record.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,30 +9,30 @@ use std::str::FromStr;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, serde_as_text};
 
-/// What work is for, as its requester declares.
+/// The purpose of a task, as declared by its requester.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub enum Purpose {
-    /// Living with a changed climate.
+    /// Adaptation to climate change.
     ClimateAdaptation,
-    /// Disasters under way.
+    /// Response to an ongoing disaster.
     DisasterResponse,
-    /// Making more of renewable energy.
+    /// Optimisation of renewable energy use.
     RenewableOptimisation,
     /// Sustainable agriculture.
     SustainableAgriculture,
     /// Climate science.
     ClimateScience,
-    /// Education; counts double in access-list regions.
+    /// Education. Has double priority in access-list regions.
     Education,
-    /// General research, and whatever declares nothing.
+    /// General research. The default if no purpose is declared.
     GeneralResearch,
-    /// Luxury.
+    /// Non-essential work.
     Luxury,
     /// Proof-of-work mining.
     ProofOfWork,
 }
 
-/// Text that names no purpose.
+/// Error parsing a purpose.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "purpose `{0}` is not one of climate-adaptation, disaster-response, renewable-optimisation, sustainable-agriculture, climate-science, education, general-research, luxury, proof-of-work"
@@ -40,7 +40,7 @@ pub enum Purpose {
 pub struct PurposeError(pub String);
 
 impl Purpose {
-    /// All of them, the most urgent first.
+    /// All purposes, highest priority first.
     pub const ALL: [Self; 9] = [
         Self::ClimateAdaptation,
         Self::DisasterResponse,
@@ -53,7 +53,7 @@ impl Purpose {
         Self::ProofOfWork,
     ];
 
-    /// Its factor in thousandths.
+    /// Returns the priority factor in thousandths.
     pub(crate) const fn factor_milli(self, access: bool) -> u64 {
         match self {
             Self::ClimateAdaptation => 5_000,
@@ -68,7 +68,8 @@ impl Purpose {
         }
     }
 
-    /// Its place among those that lend quota to disaster response in an emergency, the least urgent first; nothing when it lends none.
+    /// Returns the preemption rank, or `None` if this purpose is never preempted. In an emergency, disaster response
+    /// takes quota from rank 0 first.
     pub(crate) const fn yields(self) -> Option<u8> {
         match self {
             Self::ProofOfWork => Some(0),
@@ -77,7 +78,7 @@ impl Purpose {
         }
     }
 
-    /// Its name.
+    /// Returns the purpose's name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -110,21 +111,21 @@ impl FromStr for Purpose {
 
 serde_as_text!(Purpose, "enum": Self::ALL);
 
-/// What a task is for.
+/// The declared and effective purpose of a task.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct PurposeRecord {
-    /// By its requester.
+    /// The purpose that the requester declared.
     pub declared: crate::features::purpose::Purpose,
-    /// As it counts.
+    /// The effective purpose, after any reclassification.
     pub in_force: crate::features::purpose::Purpose,
-    /// Reviewers who say otherwise, with what they say.
-    pub words: Vec<(AccountId, crate::features::purpose::Purpose)>,
-    /// Whether its requester has paid for declaring too much; once for all.
+    /// Pending reclassifications: each reviewer and its proposed purpose.
+    pub reports: Vec<(AccountId, crate::features::purpose::Purpose)>,
+    /// Whether the requester has been penalised for overstating the purpose. This happens at most once.
     pub false_claim: bool,
 }
 
 impl PurposeRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cu";
 
     pub(crate) fn key(escrow: &EscrowId) -> Vec<u8> {

@@ -12,22 +12,22 @@ use crate::features::purpose::{Purpose, PurposeRecord};
 use crate::features::quota;
 use crate::outcome::DueEvent;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Ineligible, Limit, Rejection, within};
 use crate::state::{StateError, decode_record};
 use crate::types::{AccountId, EscrowId, Region, TimeMs};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// Tasks one draw takes from, at most.
 pub const MAX_SOURCES: usize = 16;
 /// Tasks with drawn quota at once, at most.
 pub const MAX_DRAWS: usize = 256;
 
-/// Draws quota for a task of disaster response in the region of an emergency: from proof-of-work first, then from luxury. It goes
-/// back when the emergency or the task ends, or when reviewers say that the task is for something else.
+/// Draws quota for a disaster-response task in a region with an emergency: first from proof-of-work tasks, then from
+/// luxury tasks. The quota is returned when the emergency or the task ends, or when reviewers reclassify the task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DrawQuota {
     pub escrow: EscrowId,
-    /// Units, more than nothing; fewer when there are no more.
+    /// Maximum number of units to draw. Must be positive.
     pub units: u64,
 }
 
@@ -49,26 +49,26 @@ pub struct DrawQuota {
 pub struct QuotaDrawn {
     pub escrow: EscrowId,
     pub units: u64,
-    /// From so many others.
+    /// Number of tasks that the quota was drawn from.
     pub tasks: u64,
-    /// It goes back then, or when the task ends before.
+    /// Time at which the quota is returned, unless the task ends earlier.
     pub until: TimeMs,
 }
 
 impl DrawQuota {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<QuotaDrawn, Stop> {
-        within("units", self.units, 1, u64::MAX)?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<QuotaDrawn, ExecError> {
+        within(Field::Units, self.units, 1, u64::MAX)?;
         let escrow = own_open_escrow(working, call, &self.escrow)?;
         if working.get(&QuotaDraw::key(&self.escrow))?.is_some() {
-            return Err(Rejection::AlreadyDone("quota was drawn for this task".into()).into());
+            return Err(Rejection::AlreadyDone(Done::QuotaDrawn).into());
         }
         if !is_disaster_response(working, &self.escrow)? {
-            return Err(Rejection::NoEmergency("the task does not count as disaster response".into()).into());
+            return Err(Rejection::NoEmergency(Ineligible::Purpose).into());
         }
         let (region, until) = emergency_of(working, &call.account)?;
         let draws = working.scan(QuotaDraw::PREFIX, MAX_DRAWS)?.len();
         if draws >= MAX_DRAWS {
-            let (what, max) = ("tasks with drawn quota".into(), MAX_DRAWS as u64);
+            let (what, max) = (Limit::QuotaDraws, MAX_DRAWS as u64);
             return Err(Rejection::TooMany { what, found: draws as u64, max }.into());
         }
         let draw = self.take(working, &escrow, region)?;
@@ -88,7 +88,7 @@ impl DrawQuota {
     }
 
     /// Takes what the least urgent tasks have set aside, in order of purpose and task; nothing from the account's own.
-    fn take(&self, working: &mut Working<'_>, escrow: &Escrow, region: Region) -> Result<QuotaDraw, Stop> {
+    fn take(&self, working: &mut WorkingState<'_>, escrow: &Escrow, region: Region) -> Result<QuotaDraw, ExecError> {
         let (opener, capability) = (escrow.opener, escrow.capability);
         let mut draw = QuotaDraw { region, opener, capability, taken: Vec::new() };
         let mut left = self.units;
@@ -114,28 +114,28 @@ impl DrawQuota {
     }
 }
 
-fn is_disaster_response(working: &Working<'_>, task: &EscrowId) -> Result<bool, Stop> {
+fn is_disaster_response(working: &WorkingState<'_>, task: &EscrowId) -> Result<bool, ExecError> {
     let purpose: Option<PurposeRecord> = working.read(&PurposeRecord::key(task))?;
     Ok(purpose.is_some_and(|purpose| purpose.in_force == Purpose::DisasterResponse))
 }
 
 /// The end of the emergency in a region, while it is in force.
-fn in_force(working: &Working<'_>, region: Region) -> Result<Option<TimeMs>, Stop> {
+fn in_force(working: &WorkingState<'_>, region: Region) -> Result<Option<TimeMs>, ExecError> {
     let record: Option<EmergencyRecord> = working.read(&EmergencyRecord::key(region))?;
     Ok(record.and_then(|record| record.in_force_until(working.now)))
 }
 
 /// The attested region of an account and the end of the emergency there.
-fn emergency_of(working: &Working<'_>, account: &AccountId) -> Result<(Region, TimeMs), Stop> {
+fn emergency_of(working: &WorkingState<'_>, account: &AccountId) -> Result<(Region, TimeMs), ExecError> {
     let record = working.account(account)?.unwrap_or_default();
     let region = record.attested_region();
-    let region = region.ok_or_else(|| Rejection::NoEmergency("the account's region is not attested".into()))?;
+    let region = region.ok_or(Rejection::NoEmergency(Ineligible::RegionNotAttested))?;
     let until = in_force(working, region)?;
-    Ok((region, until.ok_or_else(|| Rejection::NoEmergency(format!("none is in force in {region}")))?))
+    Ok((region, until.ok_or(Rejection::NoEmergency(Ineligible::NoneActive(region)))?))
 }
 
-/// An emergency was declared anew or lifted: what it took is looked at with the next block.
-pub(crate) fn emergency_changed(working: &mut Working<'_>, region: Region) -> Result<(), Stop> {
+/// Schedules a check of a region's quota draws for the next block, after its emergency was declared again or lifted.
+pub(crate) fn emergency_changed(working: &mut WorkingState<'_>, region: Region) -> Result<(), ExecError> {
     for (key, value) in working.scan(QuotaDraw::PREFIX, MAX_DRAWS)? {
         let draw: QuotaDraw = decode_record(&key, &value)?;
         if let Some(task) = key.last_chunk::<32>().filter(|_| draw.region == region) {
@@ -146,7 +146,11 @@ pub(crate) fn emergency_changed(working: &mut Working<'_>, region: Region) -> Re
 }
 
 /// Gives back what an emergency took for a task, unless emergency and task go on.
-pub(crate) fn end_draw(working: &mut Working<'_>, task: &EscrowId, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+pub(crate) fn end_draw(
+    working: &mut WorkingState<'_>,
+    task: &EscrowId,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let key = QuotaDraw::key(task);
     let Some(draw) = working.read::<QuotaDraw>(&key)? else { return Ok(()) };
     let open = quota::is_open(working, task)?;

@@ -1,4 +1,5 @@
-//! Quota as operations see it: allocated to whoever brings agents, set aside for tasks, used up by their receipts.
+//! Quota accounting: quota is allocated to accounts that register agents, reserved for tasks, and consumed by their
+//! receipts.
 
 pub(crate) mod draw;
 mod record;
@@ -15,29 +16,38 @@ use crate::records::Due;
 use crate::rejection::Rejection;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Capabilities, EscrowId, TimeMs};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
 const YIELDING: &[u8] = b"cJ";
 
 /// The number of the quota period that runs.
-pub(crate) fn period(working: &Working<'_>) -> u64 {
+pub(crate) fn period(working: &WorkingState<'_>) -> u64 {
     working.now.0.checked_div(working.parameter(Parameter::QuotaPeriodMs)).unwrap_or(0)
 }
 
-/// When so many periods are over, the running one included.
-pub(crate) fn end_of(working: &Working<'_>, periods: u32) -> TimeMs {
+/// Returns the time at which `periods` periods have ended, including the current one.
+pub(crate) fn end_of(working: &WorkingState<'_>, periods: u32) -> TimeMs {
     let last = period(working).saturating_add(u64::from(periods));
     TimeMs(last.saturating_mul(working.parameter(Parameter::QuotaPeriodMs)))
 }
 
 /// An account's quota of a capability in the running period.
-pub(crate) fn quota(working: &Working<'_>, account: &AccountId, capability: Capabilities) -> Result<QuotaRecord, Stop> {
+pub(crate) fn quota(
+    working: &WorkingState<'_>,
+    account: &AccountId,
+    capability: Capabilities,
+) -> Result<QuotaRecord, ExecError> {
     let record: Option<QuotaRecord> = working.read(&QuotaRecord::key(account, capability))?;
     Ok(record.unwrap_or_default().in_period(period(working)))
 }
 
 /// Keeps it.
-pub(crate) fn keep(working: &mut Working<'_>, account: &AccountId, capability: Capabilities, record: &QuotaRecord) {
+pub(crate) fn keep(
+    working: &mut WorkingState<'_>,
+    account: &AccountId,
+    capability: Capabilities,
+    record: &QuotaRecord,
+) {
     working.write(QuotaRecord::key(account, capability), record);
 }
 
@@ -46,12 +56,13 @@ pub(crate) fn moved(of: u64, added: u64, taken: u64) -> Result<u64, Rejection> {
     of.checked_add(added).and_then(|sum| sum.checked_sub(taken)).ok_or(Rejection::AmountOverflow)
 }
 
-/// Whoever brings capacity may use a part of as much at the voted price, whatever it costs others by then.
+/// Allocates quota for newly registered agents. The account can use it at the voted price, regardless of the current
+/// price for other accounts.
 pub(crate) fn allocate(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     account: &AccountId,
     agents: &[AgentRegistration],
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let each = working.parameter(Parameter::QuotaAgentUnits);
     if each == 0 {
         return Ok(());
@@ -66,13 +77,13 @@ pub(crate) fn allocate(
     Ok(())
 }
 
-/// Takes from an account what so many agents brought it that are gone; what is lent, offered, set aside or used stays.
+/// Removes the quota that `agents` departed agents contributed. Quota that is lent, offered, reserved or used is kept.
 pub(crate) fn take_back(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     account: &AccountId,
     capability: Capabilities,
     agents: u64,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let brought = working.parameter(Parameter::QuotaAgentUnits).saturating_mul(agents);
     let mut record = quota(working, account, capability)?;
     let taken = brought.min(record.tradeable());
@@ -85,13 +96,13 @@ pub(crate) fn take_back(
 
 /// Sets what a task has set aside, and keeps the list of what an emergency may draw on. The caller keeps the record.
 pub(crate) fn set_reserved(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     record: &mut QuotaRecord,
     owner: &AccountId,
     capability: Capabilities,
     task: &EscrowId,
     units: u64,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     if units == 0 {
         record.reserved.remove(task);
     } else {
@@ -104,11 +115,11 @@ pub(crate) fn set_reserved(
 
 /// Cuts what is set aside to what may be, from the highest task down.
 pub(crate) fn cut(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     record: &mut QuotaRecord,
     owner: &AccountId,
     capability: Capabilities,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     loop {
         let over = record.reserved_units().saturating_sub(record.usable());
         let Some((task, units)) = record.reserved.last_key_value().map(|(task, units)| (*task, *units)) else {
@@ -122,7 +133,7 @@ pub(crate) fn cut(
 }
 
 /// Puts a task on the list of those that yield in an emergency, or takes it off.
-fn list(working: &mut Working<'_>, key: Vec<u8>, owner: &AccountId, listed: bool) -> Result<(), Stop> {
+fn list(working: &mut WorkingState<'_>, key: Vec<u8>, owner: &AccountId, listed: bool) -> Result<(), ExecError> {
     let before = working.get(&key)?.is_some();
     match (before, listed) {
         (false, true) => working.write(key, owner),
@@ -134,12 +145,12 @@ fn list(working: &mut Working<'_>, key: Vec<u8>, owner: &AccountId, listed: bool
 
 /// A task counts for another purpose: it may yield now or no longer, and what it drew as disaster response goes back.
 pub(crate) fn purpose_changed(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     task: &EscrowId,
     escrow: &Escrow,
     before: Option<u8>,
     after: Option<u8>,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let record = quota(working, &escrow.opener, escrow.capability)?;
     let reserved = record.reserved.contains_key(task);
     for (rank, listed) in [(before, false), (after, reserved)] {
@@ -151,15 +162,20 @@ pub(crate) fn purpose_changed(
 }
 
 /// Has what an emergency took for a task looked at with the next block.
-pub(crate) fn look_at_draw(working: &mut Working<'_>, task: &EscrowId) -> Result<(), Stop> {
+pub(crate) fn look_at_draw(working: &mut WorkingState<'_>, task: &EscrowId) -> Result<(), ExecError> {
     if working.get(&QuotaDraw::key(task))?.is_some() {
         working.schedule(working.now, &Due::QuotaDrawEnds(*task));
     }
     Ok(())
 }
 
-/// Uses up what a task has set aside for so many units; tells how many that covers.
-pub(crate) fn cover(working: &mut Working<'_>, task: &EscrowId, escrow: &Escrow, units: u64) -> Result<u64, Stop> {
+/// Consumes up to `units` of a task's reservation and returns the number of units covered.
+pub(crate) fn cover(
+    working: &mut WorkingState<'_>,
+    task: &EscrowId,
+    escrow: &Escrow,
+    units: u64,
+) -> Result<u64, ExecError> {
     let mut record = quota(working, &escrow.opener, escrow.capability)?;
     let Some(reserved) = record.reserved.get(task).copied() else { return Ok(0) };
     let covered = reserved.min(units);
@@ -170,7 +186,7 @@ pub(crate) fn cover(working: &mut Working<'_>, task: &EscrowId, escrow: &Escrow,
 }
 
 /// A task is over: what it had set aside is free again. What an emergency took for it goes back with the next block.
-pub(crate) fn release(working: &mut Working<'_>, task: &EscrowId, escrow: &Escrow) -> Result<(), Stop> {
+pub(crate) fn release(working: &mut WorkingState<'_>, task: &EscrowId, escrow: &Escrow) -> Result<(), ExecError> {
     if working.read::<QuotaDraw>(&QuotaDraw::key(task))?.is_some() {
         return look_at_draw(working, task);
     }
@@ -183,7 +199,7 @@ pub(crate) fn release(working: &mut Working<'_>, task: &EscrowId, escrow: &Escro
 }
 
 /// Whether a task is still open.
-pub(crate) fn is_open(working: &Working<'_>, task: &EscrowId) -> Result<bool, Stop> {
+pub(crate) fn is_open(working: &WorkingState<'_>, task: &EscrowId) -> Result<bool, ExecError> {
     let escrow: Option<Escrow> = working.read(&Escrow::key(task))?;
     Ok(escrow.is_some_and(|escrow| escrow.status == EscrowStatus::Open))
 }

@@ -8,30 +8,30 @@ use std::collections::BTreeMap;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Capabilities, EscrowId, Hash, Region, TimeMs, Uftns};
 
-/// What one account has of one capability.
+/// One account's quota for one capability.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct QuotaRecord {
-    /// Its own, units a period: brought by its agents or bought.
+    /// Units per period that the account owns, allocated for its agents or bought.
     pub allocated: u64,
-    /// Borrowed from others.
+    /// Units borrowed from other accounts.
     pub borrowed: u64,
-    /// Of its own, lent to others.
+    /// Owned units lent to other accounts.
     pub lent: u64,
-    /// Of its own, in open offers.
+    /// Owned units in open offers.
     pub offered: u64,
-    /// Drawn from others by its tasks in an emergency.
+    /// Units that the account's tasks drew from other accounts in an emergency.
     pub drawn: u64,
-    /// Drawn from it by others' tasks in an emergency.
+    /// Units that other accounts' tasks drew from this account in an emergency.
     pub yielded: u64,
-    /// Set aside for its open tasks.
+    /// Units reserved for each of the account's open tasks.
     pub reserved: BTreeMap<EscrowId, u64>,
-    /// Paid out of reservations in `period`.
+    /// Reserved units consumed in `period`.
     pub used: u64,
-    /// Counted from 1970 in periods of quota.
+    /// Number of the quota period, counted from the Unix epoch.
     pub period: u64,
-    /// Its own offers and loans that are not over.
+    /// Number of the account's open offers and active loans.
     pub open: u32,
 }
 
@@ -93,18 +93,18 @@ impl QuotaRecord {
     }
 }
 
-/// Quota on offer, or lent by one. A sale is over once it is taken.
+/// A quota offer or active loan. A sale offer is removed once it is accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaOffer {
     pub owner: AccountId,
     pub capability: Capabilities,
-    /// Units a period.
+    /// Units per period.
     pub units: u64,
-    /// For all of it.
+    /// Total price.
     pub price: Uftns,
-    /// Lent for so many periods, the running one included; sold for good when nothing.
+    /// Loan duration in periods, including the current one. Absent for a permanent sale.
     pub periods: Option<u32>,
-    /// Who has borrowed it, and until when.
+    /// The active loan, if the quota has been borrowed.
     pub lent: Option<QuotaLoan>,
 }
 
@@ -117,24 +117,24 @@ impl QuotaOffer {
     }
 }
 
-/// A loan that runs.
+/// An active quota loan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaLoan {
-    /// Who has it.
+    /// The borrower's account.
     pub borrower: AccountId,
-    /// It goes back by itself then.
+    /// Time at which the quota is returned automatically.
     pub until: TimeMs,
 }
 
-/// What an emergency took for one task.
+/// Quota drawn for one task during an emergency.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaDraw {
-    /// Where the emergency is.
+    /// The region of the emergency.
     pub region: Region,
-    /// Whose task it is for.
+    /// The account that opened the task.
     pub opener: AccountId,
     pub capability: Capabilities,
-    /// From whom, least urgent first.
+    /// The tasks that the quota was drawn from, least urgent first.
     pub taken: Vec<TakenQuota>,
 }
 
@@ -147,12 +147,12 @@ impl QuotaDraw {
     }
 }
 
-/// What was taken from one task.
+/// Quota drawn from one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TakenQuota {
-    /// Whose quota.
+    /// The account that owns the quota.
     pub owner: AccountId,
-    /// The task it was set aside for; it goes back there while that is open.
+    /// The task that had reserved the quota. The quota returns to it if it is still open.
     pub escrow: EscrowId,
     pub units: u64,
 }

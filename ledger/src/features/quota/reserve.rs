@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 use crate::features::escrow::own::own_open_escrow;
 use crate::features::quota;
 use crate::features::quota::QuotaDraw;
-use crate::rejection::Rejection;
+use crate::rejection::{Done, Limit, Rejection};
 use crate::types::EscrowId;
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// Tasks one account has quota of one capability set aside for, at most.
 pub const MAX_RESERVED: usize = 16;
 
-/// Sets quota aside for a task: so many units of it cost no more than the voted price. Replaces what was set aside for it before;
-/// what it does not use is free again when it ends.
+/// Reserves quota for a task, so that the reserved units cost at most the voted price. Replaces the task's previous
+/// reservation. Unused units are released when the task ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReserveQuota {
     pub escrow: EscrowId,
-    /// Units; nothing to set free what it has.
+    /// Units to reserve. Zero releases the reservation.
     pub units: u64,
 }
 
-/// Quota was set aside for a task.
+/// Quota was reserved for a task.
 #[derive(
     Debug,
     Clone,
@@ -40,22 +40,22 @@ pub struct ReserveQuota {
 #[error("{units} units of quota set aside for escrow {escrow}, {free} still free")]
 pub struct QuotaReserved {
     pub escrow: EscrowId,
-    /// What it has now.
+    /// Units now reserved for the task.
     pub units: u64,
-    /// What is still free.
+    /// The account's remaining free units.
     pub free: u64,
 }
 
 impl ReserveQuota {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<QuotaReserved, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<QuotaReserved, ExecError> {
         let escrow = own_open_escrow(working, call, &self.escrow)?;
         if working.get(&QuotaDraw::key(&self.escrow))?.is_some() {
-            return Err(Rejection::AlreadyDone("the emergency's quota was drawn for this task".into()).into());
+            return Err(Rejection::AlreadyDone(Done::QuotaDrawn).into());
         }
         let mut record = quota::quota(working, &call.account, escrow.capability)?;
         let before = record.reserved.remove(&self.escrow).unwrap_or(0);
         if self.units > 0 && record.reserved.len() >= MAX_RESERVED {
-            let (what, max) = ("tasks with quota".into(), MAX_RESERVED as u64);
+            let (what, max) = (Limit::QuotaReservations, MAX_RESERVED as u64);
             return Err(Rejection::TooMany { what, found: record.reserved.len() as u64, max }.into());
         }
         let free = record.free();

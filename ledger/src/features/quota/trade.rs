@@ -1,4 +1,4 @@
-//! Quota lent for a time or sold for good.
+//! Quota trading: temporary loans and permanent sales.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -9,53 +9,55 @@ use crate::features::quota;
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Limit, Missing, Owned, Rejection, SelfAction, within};
 use crate::types::{AccountId, Capabilities, Hash, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// Offers and running loans of one account's quota of one capability, at most.
 pub const MAX_OFFERS: u32 = 32;
 /// Periods of one loan, at most.
 pub const MAX_LOAN_PERIODS: u32 = 366;
 
-/// Offers quota of one's own; it is set aside meanwhile. Named by this transaction's id.
+/// Offers the sender's quota for sale or loan, and locks it while the offer is open. The offer takes this transaction's
+/// id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct OfferQuota {
-    /// One capability.
+    /// The capability that the quota applies to. Exactly one must be set.
     pub capability: Capabilities,
-    /// Units a period; more than nothing, at most what is tradeable.
+    /// Units per period. Must be positive and at most the tradeable amount.
     pub units: u64,
-    /// For all of it; may be nothing.
+    /// Total price. May be zero.
     pub price: Uftns,
-    /// Lent for 1 to [`MAX_LOAN_PERIODS`] periods, the one it is taken in included; sold for good when nothing.
+    /// Loan duration: 1 to [`MAX_LOAN_PERIODS`] periods, including the one in which the offer is accepted. Absent for a
+    /// permanent sale.
     pub periods: Option<u32>,
 }
 
-/// Takes an offer as it stands and pays for it.
+/// Accepts a quota offer and pays its price.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct TakeQuota {
     pub offer: Hash,
 }
 
-/// Calls off an offer that nobody took.
+/// Cancels a quota offer that has not been accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct WithdrawQuota {
     pub offer: Hash,
 }
 
-/// Refuses whoever owns too little to trade.
-fn may_trade(working: &Working<'_>, account: &AccountId) -> Result<(), Stop> {
+/// Rejects an account whose balance is below the minimum for trading quota.
+fn may_trade(working: &WorkingState<'_>, account: &AccountId) -> Result<(), ExecError> {
     let needed = Uftns(working.parameter(Parameter::QuotaMinBalance));
-    let balance = working.look(account)?.map_or(Uftns::ZERO, |account| account.balance);
+    let balance = working.peek_account(account)?.map_or(Uftns::ZERO, |account| account.balance);
     if balance < needed {
         return Err(Rejection::Overdrawn { needed, balance }.into());
     }
     Ok(())
 }
 
-fn offer(working: &Working<'_>, id: &Hash) -> Result<QuotaOffer, Stop> {
-    let unknown = || Rejection::Unknown { what: "offer of quota".into(), id: id.to_string() };
-    Ok(working.read(&QuotaOffer::key(id))?.ok_or_else(unknown)?)
+fn offer(working: &WorkingState<'_>, id: &Hash) -> Result<QuotaOffer, ExecError> {
+    let unknown = Rejection::Unknown(Missing::QuotaOffer(*id));
+    Ok(working.read(&QuotaOffer::key(id))?.ok_or(unknown)?)
 }
 
 /// Quota was offered.
@@ -74,9 +76,9 @@ fn offer(working: &Working<'_>, id: &Hash) -> Result<QuotaOffer, Stop> {
 )]
 #[error("{units} units of quota offered as {offer}")]
 pub struct QuotaOffered {
-    /// Names the offer.
+    /// Offer id.
     pub offer: Hash,
-    /// Units a period.
+    /// Units per period.
     pub units: u64,
 }
 
@@ -100,15 +102,15 @@ pub struct QuotaOffered {
 )]
 pub struct QuotaTaken {
     pub offer: Hash,
-    /// Units a period.
+    /// Units per period.
     pub units: u64,
-    /// What was paid for it.
+    /// The amount paid.
     pub price: Uftns,
-    /// When it goes back; nothing when it was sold.
+    /// End of the loan. Absent for a sale.
     pub until: Option<TimeMs>,
 }
 
-/// An offer of quota was called off.
+/// A quota offer was cancelled.
 #[derive(
     Debug,
     Clone,
@@ -122,24 +124,24 @@ pub struct QuotaTaken {
     Deserialize,
     JsonSchema,
 )]
-#[error("offer {offer} of {units} units of quota called off")]
+#[error("offer {offer} of {units} units of quota cancelled")]
 pub struct QuotaWithdrawn {
     pub offer: Hash,
-    /// What is free again.
+    /// Number of units released.
     pub units: u64,
 }
 
 impl OfferQuota {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<QuotaOffered, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<QuotaOffered, ExecError> {
         self.capability.must_be_one()?;
-        within("units", self.units, 1, u64::MAX)?;
+        within(Field::Units, self.units, 1, u64::MAX)?;
         if let Some(periods) = self.periods {
-            within("periods", u64::from(periods), 1, u64::from(MAX_LOAN_PERIODS))?;
+            within(Field::LoanPeriods, u64::from(periods), 1, u64::from(MAX_LOAN_PERIODS))?;
         }
         may_trade(working, &call.account)?;
         let mut record = quota::quota(working, &call.account, self.capability)?;
         if record.open >= MAX_OFFERS {
-            let (what, max) = ("offers and loans".into(), u64::from(MAX_OFFERS));
+            let (what, max) = (Limit::QuotaOffers, u64::from(MAX_OFFERS));
             return Err(Rejection::TooMany { what, found: u64::from(record.open), max }.into());
         }
         let free = record.tradeable();
@@ -163,13 +165,13 @@ impl OfferQuota {
 }
 
 impl TakeQuota {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<QuotaTaken, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<QuotaTaken, ExecError> {
         let mut offer = offer(working, &self.offer)?;
         if offer.owner == call.account {
-            return Err(Rejection::SelfReference("owner of the quota".into()).into());
+            return Err(Rejection::SelfReference(SelfAction::TakeQuota).into());
         }
         if offer.lent.is_some() {
-            return Err(Rejection::AlreadyDone("this quota was lent".into()).into());
+            return Err(Rejection::AlreadyDone(Done::QuotaLent).into());
         }
         may_trade(working, &call.account)?;
         working.debit(&call.account, offer.price)?;
@@ -199,13 +201,13 @@ impl TakeQuota {
 }
 
 impl WithdrawQuota {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<QuotaWithdrawn, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<QuotaWithdrawn, ExecError> {
         let offer = offer(working, &self.offer)?;
         if offer.owner != call.account {
-            return Err(Rejection::NotOwner { what: "the offer".into(), owner: offer.owner }.into());
+            return Err(Rejection::NotOwner { what: Owned::QuotaOffer, owner: offer.owner }.into());
         }
         if offer.lent.is_some() {
-            return Err(Rejection::AlreadyDone("this quota was lent".into()).into());
+            return Err(Rejection::AlreadyDone(Done::QuotaLent).into());
         }
         let mut record = quota::quota(working, &call.account, offer.capability)?;
         record.offered = moved(record.offered, 0, offer.units)?;
@@ -217,7 +219,11 @@ impl WithdrawQuota {
 }
 
 /// A loan goes back, whatever its borrower has set aside: that is cut to what is left. Time that everything was frozen counts.
-pub(crate) fn give_back(working: &mut Working<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+pub(crate) fn give_back(
+    working: &mut WorkingState<'_>,
+    id: &Hash,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let offer = offer(working, id)?;
     let Some(loan) = offer.lent else { return Ok(()) };
     let QuotaOffer { capability, units, .. } = offer;

@@ -1,11 +1,11 @@
-//! Forgetting by halves.
+//! Exponential decay in whole half-lives.
 
 use crate::types::TimeMs;
 
-/// In such a time, half the way back to the start: 30 days.
+/// Time in which a score moves halfway back to its initial value: 30 days.
 pub const HALF_LIFE_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
-/// Whole half-lives that have passed.
+/// A number of whole elapsed half-lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HalfLives(u64);
 
@@ -14,12 +14,13 @@ impl HalfLives {
         Self(now.since_ms(since).checked_div(HALF_LIFE_MS).unwrap_or(0))
     }
 
-    /// When the last of them ended. Counting goes on from there: from the last change, whoever changes often would forget nothing.
+    /// Returns the end of the last whole half-life. The next half-life starts there. If it started at the last update
+    /// instead, frequent updates would prevent decay.
     pub(crate) fn end(self, since: TimeMs) -> TimeMs {
         since.plus_ms(self.0.saturating_mul(HALF_LIFE_MS))
     }
 
-    /// What is left of a value that drifts back to its start.
+    /// Returns `value` after decaying towards `start`.
     pub(crate) fn drift(self, value: u32, start: u32) -> u32 {
         let away = value.abs_diff(start) >> u32::try_from(self.0).unwrap_or(u32::MAX).min(31);
         if value >= start { start.saturating_add(away) } else { start.saturating_sub(away) }

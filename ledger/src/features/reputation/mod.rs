@@ -1,4 +1,4 @@
-//! Changes of reputation, each with its reason.
+//! Reputation scores and the events that change them.
 
 pub(crate) mod half_lives;
 mod record;
@@ -8,29 +8,30 @@ pub use record::{REPUTATION_MAX, REPUTATION_START, ReputationRecord};
 
 use crate::state::StateError;
 use crate::types::{AccountId, Hash};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// A part that was paid.
+/// Score change for a paid part.
 pub(crate) const PAID: i32 = 2;
-/// A claim that reviewers refused.
+/// Score change for a claim that reviewers rejected.
 pub(crate) const REFUSED: i32 = -100;
-/// A bid that was sealed and never opened.
+/// Score change for a sealed bid that was never revealed.
 pub(crate) const UNOPENED: i32 = -20;
-/// An order that was won in an auction and never served. Half of a bid never opened: the ledger does not see whether its requester
-/// handed the task over.
+/// Score change for winning an auction and not doing the work. It is only half of `UNOPENED`, because the winner may
+/// not be at fault. The ledger cannot see whether the requester sent the task.
 pub(crate) const UNSERVED: i32 = -10;
-/// A purpose that reviewers found too high.
+/// Score change for an overstated purpose.
 pub(crate) const FALSE_PURPOSE: i32 = -50;
-/// Two votes at one height.
+/// Score change for equivocation.
 pub(crate) const EQUIVOCATED: i32 = -300;
 
-/// An order that was rated with so many of five stars: three change nothing, one more or less is worth a paid part.
+/// Returns the score change for an order's rating. Three stars are neutral. Each star above or below that adds or
+/// subtracts `PAID`.
 pub(crate) const fn rated(stars: u8) -> i32 {
     (stars as i32).saturating_sub(3).saturating_mul(PAID)
 }
 
-/// A prediction that came so near: right within a factor of two changes nothing for the worse; no more is lost than the part
-/// brings, so that serving an order never costs reputation.
+/// Returns the score change for how accurately a worker predicted its emissions. A prediction within a factor of two is
+/// not penalised. The penalty never exceeds the gain from the paid part, so completing an order never lowers the score.
 pub(crate) const fn predicted(agreement_ppm: u32) -> i32 {
     match agreement_ppm {
         900_000.. => PAID,
@@ -41,15 +42,15 @@ pub(crate) const fn predicted(agreement_ppm: u32) -> i32 {
     }
 }
 
-impl Working<'_> {
-    /// The score now.
+impl WorkingState<'_> {
+    /// Returns an account's current score.
     pub(crate) fn reputation(&self, id: &AccountId) -> Result<u32, StateError> {
         let record: Option<ReputationRecord> = self.read(&ReputationRecord::key(id))?;
         Ok(record.map_or(REPUTATION_START, |record| record.score_at(self.now)))
     }
 
-    /// Moves the score, within its bounds.
-    pub(crate) fn judge(&mut self, id: &AccountId, by: i32, because: &Hash) -> Result<(), Stop> {
+    /// Adjusts an account's score, clamped to the valid range.
+    pub(crate) fn adjust_reputation(&mut self, id: &AccountId, by: i32, because: &Hash) -> Result<(), ExecError> {
         let key = ReputationRecord::key(id);
         let before: Option<ReputationRecord> = self.read(&key)?;
         self.write(key, &ReputationRecord::moved(before.as_ref(), by, self.now, *because));

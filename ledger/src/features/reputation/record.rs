@@ -1,4 +1,4 @@
-//! Reputation: what somebody's receipts and rulings say.
+//! The reputation record: a score based on an account's receipts and dispute rulings.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,26 +8,26 @@ use super::half_lives::HalfLives;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs};
 
-/// The best.
+/// The maximum score.
 pub const REPUTATION_MAX: u32 = 1_000;
-/// Where everybody begins, and what scores drift back to.
+/// The initial score. All scores decay towards it.
 pub const REPUTATION_START: u32 = 500;
 
-/// One account's.
+/// An account's reputation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReputationRecord {
-    /// 0 to [`REPUTATION_MAX`], as of `updated_at`.
+    /// The score, 0 to [`REPUTATION_MAX`], as of `updated_at`.
     pub score: u32,
-    /// When it last changed.
+    /// Time of the last change.
     pub updated_at: TimeMs,
-    /// What changed it last: the escrow or the transaction.
+    /// Id of the escrow or transaction that caused the last change.
     pub because: Hash,
-    /// Since when nothing of it has been forgotten.
+    /// Start of the current half-life.
     pub ages_from: TimeMs,
 }
 
 impl ReputationRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cR";
 
     pub(crate) fn key(account: &AccountId) -> Vec<u8> {
@@ -36,13 +36,14 @@ impl ReputationRecord {
 }
 
 impl ReputationRecord {
-    /// The score at a later time: each half-life takes half of what it is away from the start.
+    /// Returns the score at `now`. Each half-life halves its distance from the initial score.
     #[must_use]
     pub fn score_at(&self, now: TimeMs) -> u32 {
         HalfLives::between(self.ages_from, now).drift(self.score, REPUTATION_START)
     }
 
-    /// With a change, within the bounds; of somebody without a record, from the start.
+    /// Returns the record after adding `by` to the score, clamped to the valid range. Without a previous record, starts
+    /// from the initial score.
     #[must_use]
     pub fn moved(before: Option<&Self>, by: i32, now: TimeMs, because: Hash) -> Self {
         let (score, since) = before.map_or((REPUTATION_START, now), |was| (was.score_at(now), was.ages_from));

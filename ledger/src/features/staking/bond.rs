@@ -8,32 +8,32 @@ use super::{BondRecord, StakeRole, Unbonding};
 use crate::outcome::DueEvent;
 use crate::parameters::Parameter;
 use crate::records::Due;
-use crate::rejection::Rejection;
+use crate::rejection::{Limit, Rejection};
 use crate::types::{AccountId, TimeMs, Uftns};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Parts on their way out at once, at most.
+/// Maximum number of concurrent unbonding entries per account.
 pub const MAX_UNBONDING: usize = 16;
 
-/// Sets free money aside to answer for a duty.
+/// Stakes free balance as collateral for a role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Bond {
-    /// What it answers for.
-    pub duty: StakeRole,
-    /// More than nothing.
+    /// The role to stake for.
+    pub role: StakeRole,
+    /// The amount. Must be positive.
     pub amount: Uftns,
 }
 
-/// Begins to take bonded money back; it is free after the unbonding time and answers until then.
+/// Starts unbonding stake. It remains slashable during the unbonding period and then returns to the balance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Unbond {
-    /// What it answers for.
-    pub duty: StakeRole,
-    /// More than nothing, at most what is bonded.
+    /// The role that the stake is bonded for.
+    pub role: StakeRole,
+    /// The amount. Must be positive and at most the bonded stake.
     pub amount: Uftns,
 }
 
-/// Money answers for a duty.
+/// Stake was bonded.
 #[derive(
     Debug,
     Clone,
@@ -47,14 +47,14 @@ pub struct Unbond {
     Deserialize,
     JsonSchema,
 )]
-#[error("{bonded} bonded as {duty}")]
+#[error("{bonded} bonded as {role}")]
 pub struct Bonded {
-    pub duty: StakeRole,
-    /// How much now.
+    pub role: StakeRole,
+    /// Total now bonded for the role.
     pub bonded: Uftns,
 }
 
-/// Bonded money was asked back.
+/// Stake started unbonding.
 #[derive(
     Debug,
     Clone,
@@ -68,69 +68,73 @@ pub struct Bonded {
     Deserialize,
     JsonSchema,
 )]
-#[error("{amount} come free at {until} and answer as {duty} until then")]
+#[error("{amount} of {role} stake unbonding, slashable until {until}")]
 pub struct UnbondingBegan {
-    /// What it answers for until then.
-    pub duty: StakeRole,
+    /// The role for which the stake remains slashable.
+    pub role: StakeRole,
     pub amount: Uftns,
-    /// When it is free.
+    /// End of the unbonding period.
     pub until: TimeMs,
 }
 
 impl Bond {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Bonded, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Bonded, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
         working.bond(&call.account, self.amount)?;
         let key = BondRecord::key(&call.account);
         let mut record: BondRecord = working.read(&key)?.unwrap_or_default();
-        let bonded = record.bonded.entry(self.duty).or_default();
+        let bonded = record.bonded.entry(self.role).or_default();
         *bonded = bonded.checked_add(self.amount).ok_or(Rejection::AmountOverflow)?;
         let bonded = *bonded;
         working.write(key, &record);
-        Ok(Bonded { duty: self.duty, bonded })
+        Ok(Bonded { role: self.role, bonded })
     }
 }
 
 impl Unbond {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<UnbondingBegan, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<UnbondingBegan, ExecError> {
         if self.amount.is_zero() {
             return Err(Rejection::ZeroAmount.into());
         }
         let key = BondRecord::key(&call.account);
         let mut record: BondRecord = working.read(&key)?.unwrap_or_default();
-        let bonded = record.bonded.get(&self.duty).copied().unwrap_or_default();
+        let bonded = record.bonded.get(&self.role).copied().unwrap_or_default();
         let rest = bonded.checked_sub(self.amount).ok_or(Rejection::BondTooSmall {
-            duty: self.duty,
+            role: self.role,
             needed: self.amount,
             bonded,
         })?;
         if record.unbonding.len() >= MAX_UNBONDING {
-            let (what, max) = ("amounts being unbonded".into(), MAX_UNBONDING as u64);
+            let (what, max) = (Limit::Unbondings, MAX_UNBONDING as u64);
             return Err(Rejection::TooMany { what, found: record.unbonding.len() as u64, max }.into());
         }
         if rest.is_zero() {
-            record.bonded.remove(&self.duty);
+            record.bonded.remove(&self.role);
         } else {
-            record.bonded.insert(self.duty, rest);
+            record.bonded.insert(self.role, rest);
         }
         let until = working.now.plus_ms(working.parameter(Parameter::UnbondingMs));
-        record.unbonding.push(Unbonding { duty: self.duty, amount: self.amount, until });
+        record.unbonding.push(Unbonding { role: self.role, amount: self.amount, until });
         working.write(key, &record);
         working.schedule(until, &Due::Unbonding(call.account));
-        Ok(UnbondingBegan { duty: self.duty, amount: self.amount, until })
+        Ok(UnbondingBegan { role: self.role, amount: self.amount, until })
     }
 }
 
-/// Frees what has waited long enough. Time that everything was frozen counts: a freeze never lengthens anybody's duty.
-pub(crate) fn release(working: &mut Working<'_>, id: &AccountId, events: &mut Vec<DueEvent>) -> Result<(), Stop> {
+/// Releases stake whose unbonding period has ended. A global freeze does not extend that period.
+pub(crate) fn release(
+    working: &mut WorkingState<'_>,
+    id: &AccountId,
+    events: &mut Vec<DueEvent>,
+) -> Result<(), ExecError> {
     let key = BondRecord::key(id);
     let mut record: BondRecord = working.must_read(&key)?;
     let (due, waiting): (Vec<_>, Vec<_>) = record.unbonding.iter().partition(|part| part.until <= working.now);
     let amount = Uftns(due.iter().fold(0_u64, |sum, part: &Unbonding| sum.saturating_add(part.amount.0)));
     if amount.is_zero() {
-        // Slashed away meanwhile, or freed by an entry of the same time.
+        // The stake was slashed, or another entry with the same time already released it.
         return Ok(());
     }
     record.unbonding = waiting;

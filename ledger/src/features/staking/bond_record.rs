@@ -1,41 +1,29 @@
-//! What accounts answer with for what they do.
+//! The record of an account's stake.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 use crate::state::keyspace::key;
-use crate::types::{AccountId, TimeMs, Uftns, serde_as_text};
+use crate::types::{AccountId, TimeMs, Uftns};
+pub use crate::types::{StakeRole, StakeRoleError};
 
-/// What a bond answers for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
-pub enum StakeRole {
-    /// One vote a height.
-    Validator,
-    /// True receipts.
-    Host,
-    /// Honest rulings.
-    Reviewer,
-}
-
-/// Everything an account has bonded; together its stake.
+/// An account's bonded and unbonding amounts. Their sum is its stake.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct BondRecord {
-    /// Bonded, by duty.
+    /// Maps each role to its bonded stake.
     pub bonded: BTreeMap<StakeRole, Uftns>,
-    /// On its way out; still answers until then.
+    /// Stake that is unbonding and still slashable.
     pub unbonding: Vec<Unbonding>,
-    /// Taken as penalties so far.
+    /// Total slashed so far.
     pub slashed: Uftns,
 }
 
 impl BondRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"ck";
 
     pub(crate) fn key(account: &AccountId) -> Vec<u8> {
@@ -43,32 +31,33 @@ impl BondRecord {
     }
 }
 
-/// A part on its way out.
+/// An amount of stake that is unbonding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Unbonding {
-    /// What it answered for.
-    pub duty: StakeRole,
+    /// The role for which the stake was bonded.
+    pub role: StakeRole,
     pub amount: Uftns,
-    /// When it is free.
+    /// End of the unbonding period.
     pub until: TimeMs,
 }
 
 impl BondRecord {
-    /// What answers for a duty, what is on its way out included.
+    /// Returns the slashable stake for a role, including unbonding stake.
     #[must_use]
-    pub fn answering(&self, duty: StakeRole) -> Uftns {
-        let bonded = self.bonded.get(&duty).copied().unwrap_or_default();
-        let leaving = self.unbonding.iter().filter(|part| part.duty == duty);
+    pub fn answering(&self, role: StakeRole) -> Uftns {
+        let bonded = self.bonded.get(&role).copied().unwrap_or_default();
+        let leaving = self.unbonding.iter().filter(|part| part.role == role);
         Uftns(leaving.fold(bonded.0, |sum, part| sum.saturating_add(part.amount.0)))
     }
 
-    /// Takes so much of what answers for a duty: the bonded part first, then what is on its way out. Gives what could be taken.
-    pub(crate) fn take(&mut self, duty: StakeRole, amount: Uftns) -> Uftns {
+    /// Slashes up to `amount` for a role, from bonded stake first and then from unbonding stake. Returns the amount
+    /// slashed.
+    pub(crate) fn take(&mut self, role: StakeRole, amount: Uftns) -> Uftns {
         let mut wanted = amount.0;
-        let bonded = self.bonded.entry(duty).or_default();
+        let bonded = self.bonded.entry(role).or_default();
         let own = bonded.0.min(wanted);
         (bonded.0, wanted) = (bonded.0.saturating_sub(own), wanted.saturating_sub(own));
-        for part in self.unbonding.iter_mut().filter(|part| part.duty == duty) {
+        for part in self.unbonding.iter_mut().filter(|part| part.role == role) {
             let own = part.amount.0.min(wanted);
             (part.amount.0, wanted) = (part.amount.0.saturating_sub(own), wanted.saturating_sub(own));
         }
@@ -79,30 +68,3 @@ impl BondRecord {
         taken
     }
 }
-
-/// Text that names no duty.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("duty `{0}` is not one of validator, host, reviewer")]
-pub struct StakeRoleError(pub String);
-
-impl fmt::Display for StakeRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Validator => "validator",
-            Self::Host => "host",
-            Self::Reviewer => "reviewer",
-        })
-    }
-}
-
-impl FromStr for StakeRole {
-    type Err = StakeRoleError;
-    fn from_str(text: &str) -> Result<Self, StakeRoleError> {
-        [Self::Validator, Self::Host, Self::Reviewer]
-            .into_iter()
-            .find(|duty| duty.to_string() == text)
-            .ok_or_else(|| StakeRoleError(text.chars().take(40).collect()))
-    }
-}
-
-serde_as_text!(StakeRole, "enum": [Self::Validator, Self::Host, Self::Reviewer]);

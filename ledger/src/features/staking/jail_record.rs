@@ -1,4 +1,4 @@
-//! Who is locked out for a proven offence.
+//! The record of a jailed account.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -6,21 +6,22 @@ use serde::{Deserialize, Serialize};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, TimeMs};
 
-/// An account that was proven an offence. It keeps what it owns; what it may earn and hold is held back until then.
+/// An account's jail term for a proven offence. The account keeps its funds, but earns no rewards and holds no role
+/// during the term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct JailRecord {
-    /// When the last offence was proven.
+    /// Time at which the last offence was proven.
     pub since: TimeMs,
-    /// No proposer's fees, no emission and no office before then.
+    /// End of the term. Until then, the account gets no proposer fees, emission rewards or roles.
     pub until: TimeMs,
-    /// Offences proven so far.
+    /// Number of proven offences.
     pub offences: u32,
-    /// The transaction that proved the last.
+    /// Id of the transaction that proved the last offence.
     pub because: Hash,
 }
 
 impl JailRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cj";
 
     pub(crate) fn key(account: &AccountId) -> Vec<u8> {
@@ -29,7 +30,7 @@ impl JailRecord {
 }
 
 impl JailRecord {
-    /// Whether it is locked out.
+    /// Returns whether the account is jailed at `now`.
     #[must_use]
     pub fn is_in_force(&self, now: TimeMs) -> bool {
         now < self.until

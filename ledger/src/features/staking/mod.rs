@@ -1,4 +1,4 @@
-//! Money that answers for duties, and the penalties that take it.
+//! Staking: bonding, unbonding, slashing and jailing.
 
 pub(crate) mod bond;
 mod bond_record;

@@ -1,22 +1,22 @@
-//! Where a node is reached, when that changes.
+//! Updating a node's addresses.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{NodeRecord, index, registration, service, sponsorship};
-use crate::rejection::Rejection;
+use crate::rejection::{Done, Rejection};
 use crate::types::{NodeId, period_of};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Says where the account's node is to be dialled from now on.
+/// Replaces the dial addresses of the account's node.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeAddresses {
-    /// In place of all that were known, within the same limits as when it registered; none behind a router.
+    /// The new addresses, with the same limits as at registration. Empty for a node behind NAT.
     pub addresses: Vec<String>,
 }
 
-/// A node is reached elsewhere.
+/// A node's addresses changed.
 #[derive(
     Debug,
     Clone,
@@ -30,13 +30,13 @@ pub struct ChangeAddresses {
     Deserialize,
     JsonSchema,
 )]
-#[error("node {node} is reached at other addresses from now on")]
+#[error("addresses of node {node} changed")]
 pub struct AddressesChanged {
     pub node: NodeId,
 }
 
 impl ChangeAddresses {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<AddressesChanged, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<AddressesChanged, ExecError> {
         registration::check_addresses(&self.addresses)?;
         if let Some(sponsor) = call.sponsor {
             sponsorship::count(working, &sponsor)?;
@@ -44,17 +44,19 @@ impl ChangeAddresses {
         let node: NodeId =
             working.read(&index::node_of_account(&call.account))?.ok_or(Rejection::NodeMissing(call.account))?;
         let mut record: NodeRecord = working.must_read(&NodeRecord::key(node))?;
-        let is_reachable = !self.addresses.is_empty() && sponsorship::is_vouched(working, call);
+        let is_reachable = !self.addresses.is_empty() && sponsorship::is_paid_by_validator(working, call);
         let is_known = record.addresses == self.addresses && (record.service.is_reachable || !is_reachable);
-        if is_known && !record.has_to_report_back() {
-            return Err(Rejection::AlreadyDone("the node is known at these addresses".into()).into());
+        if is_known && !record.must_resubmit_addresses() {
+            return Err(Rejection::AlreadyDone(Done::AddressesSet).into());
         }
         record.addresses.clone_from(&self.addresses);
-        // A voter keeps its seats, and dials the others: two that left at once would take their group's quorum with them.
+        // A voter that loses inbound reachability stays in its Raft groups and uses outbound connections. Removing it
+        // would be unsafe, because a group that loses two voters at once has no quorum.
         record.service.is_reachable = is_reachable;
-        // The day of a return is none of service, and many a home has another address each day.
+        // Mark the node as online, but do not count today as a day of service. Otherwise an address change alone would
+        // earn one, and many nodes behind NAT change address daily.
         if record.service.is_away() {
-            service::came_back(working, &mut record, period_of(working.now))?;
+            service::mark_online(working, &mut record, period_of(working.now))?;
         }
         working.write(NodeRecord::key(node), &record);
         Ok(AddressesChanged { node })

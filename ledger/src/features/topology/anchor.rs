@@ -1,34 +1,36 @@
-//! Anchoring a sector's registry and logs.
+//! Sector attestations: voters commit their sector's registry and logs to the ledger.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-use super::service::Noted;
-use super::{AnchorHeads, AnchorRecord, SectorRecord, leave, service, voters};
+use super::service::LivenessResult;
+use super::{SectorAttestationRecord, SectorDigests, SectorRecord, leave, service, voters};
 use crate::features::topology::index;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Done, Field, Rejection, within};
 use crate::types::{NodeId, Scope, SectorId, period_of};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// A voter's word on its sector in a period. More than half of the sector's voters alike anchor it for good.
+/// A voter's attestation of its sector's state for one period. Matching attestations from a majority of the sector's
+/// voters make that state final.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
-pub struct Anchor {
+pub struct AttestSector {
     pub sector: SectorId,
-    /// The running period or the one before, counted in days of block time from 1970.
+    /// The current or previous period, in days of block time since 1970.
     pub period: u64,
-    /// What its registry and logs were.
-    pub heads: AnchorHeads,
-    /// Nodes of the sector, and its voters without agents, that the voter did not hear of at the end of the period. What most say decides
-    /// who counts for places and votes, and who leaves the ledger.
+    /// Digests of the sector's registry and logs.
+    pub heads: SectorDigests,
+    /// The nodes that this voter could not reach at the end of the period. The list may contain the sector's hosts and
+    /// its voters without agents. A node is considered offline if a majority of voters list it. An offline node is
+    /// ignored for placement and voting, and is eventually deregistered.
     pub away: BTreeSet<NodeId>,
 }
 
-/// Nodes that leave the ledger with one word, at most; others wait for the next day.
-const MAX_LEAVING: u64 = 8;
+/// Maximum number of nodes deregistered per attestation. Any others are deferred to the next day.
+const MAX_DEREGISTRATIONS: u64 = 8;
 
-/// A sector's registry and logs were told.
+/// A sector attestation was recorded.
 #[derive(
     Debug,
     Clone,
@@ -43,25 +45,25 @@ const MAX_LEAVING: u64 = 8;
     JsonSchema,
 )]
 #[error(
-    "{words} voters of sector {sector} say the same of period {period}{}{}",
-    if *anchored { ", which anchors it" } else { "" },
-    if *left > 0 { format!("; {left} nodes that were away for too long left the ledger") } else { String::new() }
+    "{reports} voters of sector {sector} agree on period {period}{}{}",
+    if *anchored { ", which makes it final" } else { "" },
+    if *left > 0 { format!("; {left} nodes deregistered after being offline too long") } else { String::new() }
 )]
-pub struct Anchored {
+pub struct SectorAttested {
     pub sector: SectorId,
     pub period: u64,
-    /// Voters who say the same.
-    pub words: u64,
-    /// Whether that is what is anchored.
+    /// Number of voters with a matching attestation.
+    pub reports: u64,
+    /// Whether a majority of voters attested these digests, which makes them final for the period.
     pub anchored: bool,
-    /// Nodes that left the ledger, having been away for too long.
+    /// Number of nodes deregistered for being offline too long.
     pub left: u64,
 }
 
-impl Anchor {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<Anchored, Stop> {
+impl AttestSector {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<SectorAttested, ExecError> {
         let now = period_of(working.now);
-        within("period", self.period, now.saturating_sub(1), now)?;
+        within(Field::Period, self.period, now.saturating_sub(1), now)?;
         let unknown = Rejection::UnknownScope(Scope::Sector(self.sector));
         let sector: SectorRecord = working.read(&SectorRecord::key(self.sector))?.ok_or(unknown)?;
         let node: NodeId =
@@ -70,19 +72,24 @@ impl Anchor {
             return Err(Rejection::NotVoter { node, sector: self.sector }.into());
         }
         let agentless = voters::agentless(working, &sector)?;
-        within("nodes away", self.away.len() as u64, 0, sector.nodes.len().saturating_add(agentless.len()) as u64)?;
-        let key = AnchorRecord::key(self.period, self.sector);
-        let mut record: AnchorRecord = working.read(&key)?.unwrap_or_default();
-        // Whoever says two things of one period is not believed twice.
-        if record.words.contains_key(&node) {
-            return Err(Rejection::AlreadyDone("this node anchored the period".into()).into());
+        within(
+            Field::AbsentNodes,
+            self.away.len() as u64,
+            0,
+            sector.nodes.len().saturating_add(agentless.len()) as u64,
+        )?;
+        let key = SectorAttestationRecord::key(self.period, self.sector);
+        let mut record: SectorAttestationRecord = working.read(&key)?.unwrap_or_default();
+        // A voter may attest only once per period.
+        if record.reports.contains_key(&node) {
+            return Err(Rejection::AlreadyDone(Done::PeriodAttested).into());
         }
-        record.words.insert(node, self.heads);
-        let alike = record.words.values().filter(|heads| **heads == self.heads).count();
+        record.reports.insert(node, self.heads);
+        let alike = record.reports.values().filter(|heads| **heads == self.heads).count();
         if record.anchored.is_none() && alike.saturating_mul(2) > sector.voters.len() {
             record.anchored = Some(self.heads);
         }
-        let decided = record.hear(&self.away, &sector, &agentless);
+        let decided = record.count_offline(&self.away, &sector, &agentless);
         working.write(key, &record);
         let mut left = 0_u64;
         for (node, is_away) in decided {
@@ -93,16 +100,16 @@ impl Anchor {
                 continue;
             }
             let noted = service::note(working, node, self.period, is_away)?;
-            if noted == Noted::Gone && left < MAX_LEAVING {
+            if noted == LivenessResult::Gone && left < MAX_DEREGISTRATIONS {
                 leave::remove(working, node)?;
                 left = left.saturating_add(1);
             }
         }
-        Ok(Anchored {
+        Ok(SectorAttested {
             left,
             sector: self.sector,
             period: self.period,
-            words: alike as u64,
+            reports: alike as u64,
             anchored: record.anchored == Some(self.heads),
         })
     }

@@ -1,10 +1,10 @@
-//! What a block changes of nodes, agents, sectors and clusters: so that who keeps them in memory need not read all of them
-//! again after every registration.
+//! Topology deltas: the node, agent, sector and cluster records that a block changed. They let an in-memory cache avoid
+//! a full reload after every registration.
 
 use super::{AgentRecord, ClusterRecord, NodeRecord, SectorRecord};
 use crate::state::{ChangeSet, StateError, decode_record, keyspace};
 
-/// The records of the topology that a change set writes, each kind in order of its number.
+/// The topology records written by a change set. Each list is ordered by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopologyChanges {
     /// Nodes, new or changed.
@@ -15,21 +15,21 @@ pub struct TopologyChanges {
     pub sectors: Vec<SectorRecord>,
     /// Clusters, new or changed.
     pub clusters: Vec<ClusterRecord>,
-    /// A record of the topology goes away; which one does not matter, for who sees this reads everything again.
+    /// Whether any topology record was deleted. If so, the consumer must reload everything.
     pub removes: bool,
 }
 
 impl TopologyChanges {
-    /// Whether the topology stays as it is.
+    /// Returns whether the topology is unchanged.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What `changes` write of the topology.
+    /// Extracts the topology records from `changes`.
     ///
     /// # Errors
-    /// [`StateError::Corrupt`] when a record is not what its key says.
+    /// Returns [`StateError::Corrupt`] if a record does not decode as the type that its key implies.
     pub fn of(changes: &ChangeSet) -> Result<Self, StateError> {
         let mut topology = Self::default();
         let prefix = [keyspace::TOPOLOGY];
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn only_records_of_the_topology_are_taken_and_removals_are_noticed() {
+    fn extracts_topology_records_and_detects_removals() {
         let cluster = ClusterRecord { id: ClusterId { sector: SectorId(2), index: 1 }, agents: Vec::new(), away: 0 };
         let mut changes = ChangeSet::from([
             (SectorRecord::key(SectorId(2)), Some(encode(&sector(2)))),

@@ -1,34 +1,35 @@
-//! What a node's machine cost to make, as its operator says.
+//! Embodied carbon of a node's hardware, as declared by its operator.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::topology::index;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Rejection, within};
 use crate::state::keyspace::key;
 use crate::types::NodeId;
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// The most a machine may be said to have cost: a thousand tonnes.
+/// Maximum embodied carbon that can be declared, in grams: 1,000 tonnes.
 pub const MAX_EMBODIED_G: u64 = 1_000_000_000;
-/// The longest it may be said to serve: thirty years.
+/// Maximum lifespan that can be declared, in hours: 30 years.
 pub const MAX_LIFESPAN_H: u32 = 30 * 366 * 24;
-/// The most tasks it may be said to do at once.
+/// Maximum number of concurrent tasks that can be declared.
 pub const MAX_SLOTS: u32 = 65_536;
 
-/// Declares the machine of the account's node; a later word replaces an earlier one. It is reported and charges nothing.
+/// Declares the hardware of the account's node, replacing any earlier declaration. It is used only in reports and does
+/// not affect charges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct DeclareHardware {
-    /// What making it, shipping it and taking it apart emit: 1 to [`MAX_EMBODIED_G`] grams of CO2e.
+    /// Emissions from manufacture, shipping and disposal: 1 to [`MAX_EMBODIED_G`] grams of CO2e.
     pub embodied_g: u64,
-    /// How long it serves: 1 to [`MAX_LIFESPAN_H`] hours.
+    /// Expected lifespan: 1 to [`MAX_LIFESPAN_H`] hours.
     pub lifespan_h: u32,
-    /// Tasks it does at once: 1 to [`MAX_SLOTS`].
+    /// Number of concurrent tasks: 1 to [`MAX_SLOTS`].
     pub slots: u32,
 }
 
-/// A node's machine was declared.
+/// A node's hardware was declared.
 #[derive(
     Debug,
     Clone,
@@ -42,18 +43,18 @@ pub struct DeclareHardware {
     Deserialize,
     JsonSchema,
 )]
-#[error("node {node} runs on a machine that cost {embodied_g} g of CO2e to make")]
+#[error("hardware of node {node} declared with {embodied_g} g of embodied CO2e")]
 pub struct HardwareDeclared {
     pub node: NodeId,
-    /// What it cost to make, grams of CO2e.
+    /// Embodied carbon in grams of CO2e.
     pub embodied_g: u64,
 }
 
 impl DeclareHardware {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<HardwareDeclared, Stop> {
-        within("embodied carbon (g)", self.embodied_g, 1, MAX_EMBODIED_G)?;
-        within("lifespan (hours)", u64::from(self.lifespan_h), 1, u64::from(MAX_LIFESPAN_H))?;
-        within("slots", u64::from(self.slots), 1, u64::from(MAX_SLOTS))?;
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<HardwareDeclared, ExecError> {
+        within(Field::EmbodiedCarbon, self.embodied_g, 1, MAX_EMBODIED_G)?;
+        within(Field::Lifespan, u64::from(self.lifespan_h), 1, u64::from(MAX_LIFESPAN_H))?;
+        within(Field::Slots, u64::from(self.slots), 1, u64::from(MAX_SLOTS))?;
         let node: NodeId =
             working.read(&index::node_of_account(&call.account))?.ok_or(Rejection::NodeMissing(call.account))?;
         let Self { embodied_g, lifespan_h, slots } = *self;
@@ -63,19 +64,20 @@ impl DeclareHardware {
     }
 }
 
-/// A node's machine, as its operator declares it: the embodied part M of the software carbon intensity.
+/// A node's declared hardware. It is used to compute embodied emissions, the term M in the Software Carbon Intensity
+/// (SCI) formula.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct HardwareRecord {
-    /// What making it, shipping it and taking it apart emit, grams of CO2e.
+    /// Emissions from manufacture, shipping and disposal, in grams of CO2e.
     pub embodied_g: u64,
-    /// How long it serves, hours.
+    /// Expected lifespan in hours.
     pub lifespan_h: u32,
-    /// Tasks it does at once.
+    /// Number of concurrent tasks.
     pub slots: u32,
 }
 
 impl HardwareRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"th";
 
     pub(crate) fn key(node: NodeId) -> Vec<u8> {
@@ -84,8 +86,10 @@ impl HardwareRecord {
 }
 
 impl HardwareRecord {
-    /// The embodied carbon of one part that ran for so long, micrograms, rounded up: M = TE x (TiR / EL) x (RR / ToR) of the SCI
-    /// specification (Green Software Foundation, ISO/IEC 21031), where a part reserves one slot.
+    /// Returns the embodied carbon of a task part that ran for `wall_us`, in micrograms, rounded up.
+    ///
+    /// The result is the hardware's total embodied carbon x (run time / lifespan) / number of concurrent tasks. This is
+    /// the term M of the SCI specification (Green Software Foundation, ISO/IEC 21031).
     #[must_use]
     pub fn embodied_ug(&self, wall_us: u64) -> u64 {
         let embodied_ug = u128::from(self.embodied_g).saturating_mul(1_000_000);

@@ -1,4 +1,4 @@
-//! Nodes by account and peer id: what leads to their numbers.
+//! Secondary indexes from account id and peer id to node id.
 
 use crate::state::keyspace::key;
 use crate::types::AccountId;

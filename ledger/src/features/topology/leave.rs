@@ -1,4 +1,4 @@
-//! A host that is gone for good leaves the ledger, with its agents.
+//! Deregistration of a host that has been offline too long, along with its agents.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::features::pricing::CapabilityRecord;
 use crate::features::pricing::capability::capability_now;
 use crate::features::quota;
 use crate::types::{AccountId, AgentId, Capabilities, NodeId};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Removes a node that is away: its agents, places, keys and what its agents brought its account. The account may register another one.
-pub(super) fn remove(working: &mut Working<'_>, id: NodeId) -> Result<(), Stop> {
+/// Removes an offline node with its agents, placement, index entries and quota. The account may register a new node.
+pub(super) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), ExecError> {
     let node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
     for (cluster, count) in placement::clusters_of(working, &node)? {
         let mut record: ClusterRecord = working.must_read(&ClusterRecord::key(cluster))?;
@@ -40,8 +40,8 @@ pub(super) fn remove(working: &mut Working<'_>, id: NodeId) -> Result<(), Stop> 
     Ok(())
 }
 
-/// What they can do is offered no more, and the quota they brought goes, as far as it is free.
-fn remove_agents(working: &mut Working<'_>, account: &AccountId, agents: Vec<AgentId>) -> Result<(), Stop> {
+/// Removes agents from the capability counts. Revokes any unused quota that their host received for them.
+fn remove_agents(working: &mut WorkingState<'_>, account: &AccountId, agents: Vec<AgentId>) -> Result<(), ExecError> {
     let mut able: BTreeMap<Capabilities, u64> = BTreeMap::new();
     for agent in agents {
         let record: AgentRecord = working.must_read(&AgentRecord::key(agent))?;

@@ -1,8 +1,8 @@
-//! Nodes, agents, sectors, clusters: registered, placed, anchored.
+//! Mesh topology: registration, placement and liveness of nodes and agents in sectors and clusters.
 
 pub(crate) mod addresses;
 pub(crate) mod anchor;
-mod anchor_record;
+mod attestation_record;
 mod changes;
 pub(crate) mod hardware;
 pub(crate) mod index;
@@ -15,7 +15,7 @@ mod service;
 mod sponsorship;
 mod voters;
 
-pub use anchor_record::{AnchorHeads, AnchorRecord};
+pub use attestation_record::{SectorAttestationRecord, SectorDigests};
 pub use changes::TopologyChanges;
 pub use records::{AgentRange, AgentRecord, ClusterRecord, NodeRecord, SectorRecord};
 pub use registration::{

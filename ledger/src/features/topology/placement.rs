@@ -1,23 +1,29 @@
-//! Where nodes and agents go: the same answer on every machine. Agents whose host is away take nobody's place.
+//! Deterministic placement of nodes in sectors and of agents in clusters. Agents of an offline host do not count
+//! against capacity.
 
 use std::collections::BTreeMap;
 
 use super::{AgentRecord, ClusterRecord, NodeRecord, SectorRecord, voters};
 use crate::parameters::Parameter;
 use crate::types::{AgentId, ClusterId, SectorId};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Nodes of a sector, at most: of so many its group keeps what they report.
+/// Maximum number of nodes in a sector. The sector's Raft group stores reports for at most this many nodes.
 const MAX_SECTOR_NODES: usize = 1_000;
 
-/// Places a node in the lowest sector with room for so many agents, else in a new one. The caller writes the node.
-pub(crate) fn place_node(working: &mut Working<'_>, node: &mut NodeRecord, agents: u32) -> Result<SectorId, Stop> {
+/// Places a node in the lowest-numbered sector with capacity for `agents`, or in a new sector. The caller writes the
+/// node record.
+pub(crate) fn place_node(
+    working: &mut WorkingState<'_>,
+    node: &mut NodeRecord,
+    agents: u32,
+) -> Result<SectorId, ExecError> {
     let capacity = working.parameter(Parameter::SectorCapacity);
     let sectors = working.globals().counters.next_sector;
     for id in (0..sectors.0).map(SectorId) {
         let mut sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
-        let there = u64::from(sector.agents.saturating_sub(sector.away));
-        if there.saturating_add(u64::from(agents)) <= capacity && sector.nodes.len() < MAX_SECTOR_NODES {
+        let online_agents = u64::from(sector.agents.saturating_sub(sector.away));
+        if online_agents.saturating_add(u64::from(agents)) <= capacity && sector.nodes.len() < MAX_SECTOR_NODES {
             sector.nodes.push(node.id);
             working.write(SectorRecord::key(id), &sector);
             node.sector = Some(id);
@@ -41,13 +47,13 @@ pub(crate) fn place_node(working: &mut Working<'_>, node: &mut NodeRecord, agent
     Ok(sectors)
 }
 
-/// Seats agents in the sector's clusters, the lowest with room first; gives the cluster of each.
-pub(crate) fn seat_agents(
-    working: &mut Working<'_>,
+/// Assigns agents to the sector's clusters, filling the lowest-numbered first. Returns each agent's cluster.
+pub(crate) fn assign_clusters(
+    working: &mut WorkingState<'_>,
     sector: SectorId,
     first: AgentId,
     count: u32,
-) -> Result<Vec<ClusterId>, Stop> {
+) -> Result<Vec<ClusterId>, ExecError> {
     let size = usize::try_from(working.parameter(Parameter::ClusterSize)).unwrap_or(usize::MAX);
     let key = SectorRecord::key(sector);
     let mut record: SectorRecord = working.must_read(&key)?;
@@ -61,7 +67,7 @@ pub(crate) fn seat_agents(
             record.clusters = record.clusters.saturating_add(1);
         }
         let mut cluster = known.unwrap_or_else(|| ClusterRecord { id, agents: Vec::new(), away: 0 });
-        for agent in agents.by_ref().take(size.saturating_sub(cluster.there())) {
+        for agent in agents.by_ref().take(size.saturating_sub(cluster.online_agents())) {
             cluster.agents.push(agent);
             places.push(id);
         }
@@ -75,9 +81,9 @@ pub(crate) fn seat_agents(
     Ok(places)
 }
 
-/// Counts the places of a node that went away as free, or those of one that is back as taken. Back, it finds its own places, however many
-/// others came meanwhile.
-pub(super) fn count_away(working: &mut Working<'_>, node: &NodeRecord) -> Result<(), Stop> {
+/// Releases a node's sector and cluster capacity when it goes offline, and reclaims the capacity when it returns. A
+/// returning node keeps its original clusters, even if they are now full.
+pub(super) fn count_away(working: &mut WorkingState<'_>, node: &NodeRecord) -> Result<(), ExecError> {
     let (Some(sector), is_away) = (node.sector, node.service.is_away()) else { return Ok(()) };
     let moved = |of: u32, count: u32| if is_away { of.saturating_add(count) } else { of.saturating_sub(count) };
     let key = SectorRecord::key(sector);
@@ -93,8 +99,11 @@ pub(super) fn count_away(working: &mut Working<'_>, node: &NodeRecord) -> Result
     Ok(())
 }
 
-/// The clusters in which a node has agents, with how many.
-pub(super) fn clusters_of(working: &Working<'_>, node: &NodeRecord) -> Result<BTreeMap<ClusterId, u32>, Stop> {
+/// Returns the number of the node's agents in each cluster.
+pub(super) fn clusters_of(
+    working: &WorkingState<'_>,
+    node: &NodeRecord,
+) -> Result<BTreeMap<ClusterId, u32>, ExecError> {
     let mut clusters = BTreeMap::new();
     for agent in node.agents.iter().flat_map(|range| range.iter()) {
         let record: AgentRecord = working.must_read(&AgentRecord::key(agent))?;

@@ -1,4 +1,4 @@
-//! Nodes, agents, sectors, clusters.
+//! Records of nodes, agents, sectors and clusters.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -8,87 +8,88 @@ use crate::keys::PublicKey;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, AgentClass, AgentId, Capabilities, ClusterId, Hash, NodeId, Region, SectorId};
 
-/// A node.
+/// A registered node.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct NodeRecord {
     pub id: NodeId,
-    /// Its peer id in bytes.
+    /// The node's peer id as bytes.
     #[serde(with = "crate::types::hex_bytes")]
     pub transport_key: Vec<u8>,
     pub account: AccountId,
-    /// Signs host batches and task receipts.
+    /// The key that signs heartbeat batches and task receipts.
     pub host_key: PublicKey,
-    /// Random name of its data directory.
+    /// Random id of the node's data directory.
     pub store_id: Hash,
-    /// Where to dial it.
+    /// The node's dial addresses.
     pub addresses: Vec<String>,
-    /// Where its electricity comes from.
+    /// The region of the node's power grid.
     pub region: Region,
-    /// Attested on-site or contracted renewable share, parts per million.
+    /// Attested share of energy from on-site or contracted renewables, in parts per million.
     pub renewable_ppm: u32,
-    /// Its sector, once it hosts agents.
+    /// The node's sector, or `None` until it hosts agents.
     pub sector: Option<SectorId>,
-    /// Sector groups it votes in.
+    /// Number of sector Raft groups in which the node is a voter.
     pub voter_seats: u32,
-    /// Its agents.
+    /// The node's agents, as id ranges.
     pub agents: Vec<AgentRange>,
-    /// How it serves, as others say.
+    /// The node's liveness and reachability, as reported by other nodes.
     pub service: Service,
 }
 
 impl NodeRecord {
-    /// Whether it is away and has no agents whose heartbeats would show that it is back: it names its addresses again for that.
+    /// Returns whether the node must resubmit its addresses to be marked online again. This applies to an offline node
+    /// with no agents, because such a node sends no heartbeats.
     #[must_use]
-    pub const fn has_to_report_back(&self) -> bool {
+    pub const fn must_resubmit_addresses(&self) -> bool {
         self.service.is_away() && self.sector.is_none()
     }
 
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"tn";
 
     pub(crate) fn key(id: NodeId) -> Vec<u8> {
         key(Self::PREFIX, &[&id.0.to_be_bytes()])
     }
 
-    /// Whether an agent is one of its own.
+    /// Returns whether this node hosts the agent.
     #[must_use]
     pub fn hosts(&self, agent: AgentId) -> bool {
         self.agents.iter().any(|range| agent.0.checked_sub(range.first.0).is_some_and(|at| at < u64::from(range.count)))
     }
 }
 
-/// Agents with successive numbers.
+/// A range of consecutive agent ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct AgentRange {
-    /// The first.
+    /// The first id in the range.
     pub first: AgentId,
     pub count: u32,
 }
 
 impl AgentRange {
-    /// Each of them.
+    /// Iterates over the agent ids.
     pub fn iter(self) -> impl Iterator<Item = AgentId> {
         (self.first.0..self.first.0.saturating_add(u64::from(self.count))).map(AgentId)
     }
 }
 
-/// An agent.
+/// A registered agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct AgentRecord {
     pub id: AgentId,
-    /// Signs its receipts.
+    /// The key that signs the agent's receipts.
     pub key: PublicKey,
     pub class: AgentClass,
-    /// What it can do.
+    /// The agent's capabilities.
     pub capabilities: Capabilities,
-    /// Its host.
+    /// The node that hosts the agent.
     pub node: NodeId,
-    /// Where it was placed.
+    /// The agent's cluster.
     pub cluster: ClusterId,
 }
 
 impl AgentRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"ta";
 
     pub(crate) fn key(id: AgentId) -> Vec<u8> {
@@ -96,28 +97,30 @@ impl AgentRecord {
     }
 }
 
-/// A sector.
+/// A sector and its members.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct SectorRecord {
     pub id: SectorId,
-    /// Agents in it.
+    /// Number of agents in the sector.
     pub agents: u32,
-    /// Of them, those whose host is away.
+    /// Number of the sector's agents on offline hosts.
     pub away: u32,
-    /// Clusters in it.
+    /// Number of clusters in the sector.
     pub clusters: u32,
-    /// The lowest that may have room; the next new one, if none has.
+    /// Index of the first cluster that may have free capacity. If all are full, the index of the next cluster to
+    /// create.
     pub first_open: u32,
-    /// Nodes placed in it, in order of arrival.
+    /// The sector's nodes, in order of placement.
     pub nodes: Vec<NodeId>,
-    /// Voters of its group.
+    /// The voters of the sector's Raft group.
     pub voters: Vec<NodeId>,
-    /// How many of them took the place of one that went away: the group itself begins with those that were named first.
+    /// Number of voter replacements so far. The Raft group is bootstrapped with the original voters, not with their
+    /// replacements.
     pub replaced: u32,
 }
 
 impl SectorRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"ts";
 
     pub(crate) fn key(id: SectorId) -> Vec<u8> {
@@ -125,28 +128,28 @@ impl SectorRecord {
     }
 }
 
-/// A cluster.
+/// A cluster and its agents.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct ClusterRecord {
-    /// Its place.
+    /// The cluster's sector and index.
     pub id: ClusterId,
-    /// Its agents in order.
+    /// The cluster's agents, in order.
     pub agents: Vec<AgentId>,
-    /// Of them, those whose host is away.
+    /// Number of the cluster's agents on offline hosts.
     pub away: u32,
 }
 
 impl ClusterRecord {
-    /// Agents whose host is there: those that take a place.
+    /// Returns the number of agents whose host is online. Only these count against capacity.
     #[must_use]
-    pub fn there(&self) -> usize {
+    pub fn online_agents(&self) -> usize {
         self.agents.len().saturating_sub(usize::try_from(self.away).unwrap_or(usize::MAX))
     }
 
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"tc";
 
-    /// Begins the keys of those that belong together.
+    /// Returns the key prefix of all clusters in a sector.
     pub(crate) fn keys_of(sector: SectorId) -> Vec<u8> {
         key(Self::PREFIX, &[&sector.0.to_be_bytes()])
     }

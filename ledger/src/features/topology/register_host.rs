@@ -14,28 +14,28 @@ use crate::features::pricing::capability::capability_now;
 use crate::features::quota;
 use crate::features::topology::index;
 use crate::parameters::Parameter;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Limit, Rejection, within};
 use crate::types::{AgentId, Capabilities, ClusterId, NodeId, SectorId, Uftns, period_of};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Agents in one transaction, at most.
+/// Maximum number of agents registered in one transaction.
 pub const MAX_AGENTS_PER_BATCH: usize = 512;
 
-/// Ranges of agents of one node, at most.
+/// Maximum number of agent id ranges per node.
 const MAX_RANGES: usize = 1_024;
-/// Agents of one host, at most.
+/// Maximum number of agents per host.
 pub const MAX_AGENTS_PER_HOST: u64 = 3_000;
 
-/// Registers the account's node (the first time) and agents on it (then and later). One node an account.
+/// Registers the account's node, or adds agents to it. An account can have one node.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct RegisterHost {
-    /// The node, the first time.
+    /// The node's registration. Set only in the first transaction.
     pub node: Option<SignedRegistration>,
-    /// At most [`MAX_AGENTS_PER_BATCH`]; get ids in this order.
+    /// Agents to add, at most [`MAX_AGENTS_PER_BATCH`]. Ids are assigned in this order.
     pub agents: Vec<AgentRegistration>,
 }
 
-/// A host registered.
+/// A host or its agents were registered.
 #[derive(
     Debug,
     Clone,
@@ -55,17 +55,17 @@ pub struct RegisterHost {
 )]
 pub struct HostRegistered {
     pub node: NodeId,
-    /// The first of its new agents; the rest follow.
+    /// Id of the first new agent. The others have consecutive ids.
     pub first_agent: Option<AgentId>,
     pub agents: u32,
-    /// Where the node is placed.
+    /// The node's sector.
     pub sector: Option<SectorId>,
 }
 
 impl RegisterHost {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<HostRegistered, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<HostRegistered, ExecError> {
         let min = u64::from(self.node.is_none());
-        within("agents", self.agents.len() as u64, min, MAX_AGENTS_PER_BATCH as u64)?;
+        within(Field::Agents, self.agents.len() as u64, min, MAX_AGENTS_PER_BATCH as u64)?;
         if let Some(sponsor) = call.sponsor {
             sponsorship::count(working, &sponsor)?;
         }
@@ -85,12 +85,12 @@ impl RegisterHost {
         Ok(HostRegistered { node: node.id, first_agent, agents, sector: node.sector })
     }
 
-    fn add_agents(&self, working: &mut Working<'_>, node: &mut NodeRecord) -> Result<Option<AgentId>, Stop> {
+    fn add_agents(&self, working: &mut WorkingState<'_>, node: &mut NodeRecord) -> Result<Option<AgentId>, ExecError> {
         let Ok(count @ 1..) = u32::try_from(self.agents.len()) else {
             return Ok(None);
         };
         check_number(working, node, count)?;
-        service::came_back(working, node, period_of(working.now))?;
+        service::mark_online(working, node, period_of(working.now))?;
         let sector = match node.sector {
             Some(sector) => sector,
             None => placement::place_node(working, node, count)?,
@@ -98,8 +98,8 @@ impl RegisterHost {
         self.write_agents(working, node, sector, count).map(Some)
     }
 
-    /// More agents offer what they can do.
-    fn count_capabilities(&self, working: &mut Working<'_>) -> Result<(), Stop> {
+    /// Adds the new agents to the agent count of each capability.
+    fn count_capabilities(&self, working: &mut WorkingState<'_>) -> Result<(), ExecError> {
         let all = self.agents.iter().fold(Capabilities::default(), |all, agent| all.union(agent.capabilities));
         for capability in all.each() {
             let mut record = capability_now(working, capability)?;
@@ -112,13 +112,13 @@ impl RegisterHost {
 
     fn write_agents(
         &self,
-        working: &mut Working<'_>,
+        working: &mut WorkingState<'_>,
         node: &mut NodeRecord,
         sector: SectorId,
         count: u32,
-    ) -> Result<AgentId, Stop> {
+    ) -> Result<AgentId, ExecError> {
         let first = working.globals().counters.next_agent;
-        let places: Vec<ClusterId> = placement::seat_agents(working, sector, first, count)?;
+        let places: Vec<ClusterId> = placement::assign_clusters(working, sector, first, count)?;
         let mut id = first;
         for (agent, cluster) in self.agents.iter().zip(places) {
             let record = AgentRecord {
@@ -139,9 +139,9 @@ impl RegisterHost {
         match node.agents.last_mut().filter(|range| range.first.0.checked_add(u64::from(range.count)) == Some(first.0))
         {
             Some(range) => range.count = range.count.saturating_add(count),
-            // A record that grew without end would fit no snapshot one day.
+            // An unbounded record would eventually be too large for a snapshot.
             None if ranges >= MAX_RANGES => {
-                let what = "groups of agents on a node, with others' registered in between".into();
+                let what = Limit::AgentRanges;
                 return Err(Rejection::TooMany { what, found: ranges as u64, max: MAX_RANGES as u64 }.into());
             }
             None => node.agents.push(AgentRange { first, count }),
@@ -150,22 +150,24 @@ impl RegisterHost {
     }
 }
 
-/// A host that nobody has seen serve has few agents: they take places, and bring quota.
-fn check_number(working: &Working<'_>, node: &NodeRecord, more: u32) -> Result<(), Rejection> {
+/// Enforces the limits on agents per host. A new host has a low limit until it has been online for `PROVEN_DAYS` days,
+/// because each agent uses cluster capacity and earns quota.
+fn check_number(working: &WorkingState<'_>, node: &NodeRecord, more: u32) -> Result<(), Rejection> {
     let owned = node.agents.iter().fold(u64::from(more), |sum, range| sum.saturating_add(u64::from(range.count)));
     let limit = working.parameter(Parameter::NewHostAgents);
     if limit > 0 && !node.service.is_proven() && owned > limit {
         return Err(Rejection::UnprovenHost { found: owned, limit, days: PROVEN_DAYS });
     }
     if owned > MAX_AGENTS_PER_HOST {
-        return Err(Rejection::TooMany { what: "agents of one host".into(), found: owned, max: MAX_AGENTS_PER_HOST });
+        return Err(Rejection::TooMany { what: Limit::HostAgents, found: owned, max: MAX_AGENTS_PER_HOST });
     }
     Ok(())
 }
 
-/// A node that no validator vouches for costs money, or whoever has some would register any number of them. The others get a grant.
-fn pay_price(working: &mut Working<'_>, call: &Call<'_>) -> Result<(), Stop> {
-    if sponsorship::is_vouched(working, call) {
+/// Charges the registration price, as a defence against Sybil attacks. A validator-sponsored node pays nothing and gets
+/// a grant instead.
+fn pay_price(working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<(), ExecError> {
+    if sponsorship::is_paid_by_validator(working, call) {
         return grants::open(working, &call.account);
     }
     let price = Uftns(working.parameter(Parameter::RegistrationPrice));
@@ -175,8 +177,12 @@ fn pay_price(working: &mut Working<'_>, call: &Call<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Gives a node its number and its indexes; the caller writes the record.
-fn create_node(working: &mut Working<'_>, call: &Call<'_>, signed: &SignedRegistration) -> Result<NodeRecord, Stop> {
+/// Assigns a node id and writes the index entries. The caller writes the record.
+fn create_node(
+    working: &mut WorkingState<'_>,
+    call: &Call<'_>,
+    signed: &SignedRegistration,
+) -> Result<NodeRecord, ExecError> {
     let account = call.account;
     signed.check(&working.chain.context, &account)?;
     let registration = &signed.registration;
@@ -189,7 +195,7 @@ fn create_node(working: &mut Working<'_>, call: &Call<'_>, signed: &SignedRegist
         working.write(key, &id);
     }
     working.globals_mut().counters.next_node = id.next();
-    let is_reachable = !registration.addresses.is_empty() && sponsorship::is_vouched(working, call);
+    let is_reachable = !registration.addresses.is_empty() && sponsorship::is_paid_by_validator(working, call);
     Ok(NodeRecord {
         id,
         transport_key: registration.transport_key.clone(),

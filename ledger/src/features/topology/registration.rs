@@ -1,4 +1,4 @@
-//! What nodes and agents say about themselves when they register.
+//! Registration data for nodes and agents.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,55 +6,57 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::encode;
 use crate::keys::{PublicKey, SecretKey, Signature, verify};
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Rejection, within};
 use crate::signing::{ChainContext, Domain, signing_hash};
 use crate::types::{AccountId, AgentClass, Capabilities, Hash, Region};
 
-/// Addresses of a node, at most.
+/// Maximum number of addresses per node.
 pub const MAX_ADDRESSES: usize = 4;
-/// Bytes of one address, at most.
+/// Maximum length of an address, in bytes.
 pub const MAX_ADDRESS_BYTES: usize = 128;
-/// Bytes of a transport key, at most.
+/// Maximum length of a transport key, in bytes.
 pub const MAX_TRANSPORT_KEY_BYTES: usize = 64;
 
-/// What a node says about itself.
+/// The data with which a node registers.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct NodeRegistration {
-    /// Its peer id in bytes, at most [`MAX_TRANSPORT_KEY_BYTES`].
+    /// The node's peer id, at most [`MAX_TRANSPORT_KEY_BYTES`] bytes.
     #[serde(with = "crate::types::hex_bytes")]
     #[schemars(with = "String")]
     pub transport_key: Vec<u8>,
-    /// Signs host batches and task receipts; usually the account's key.
+    /// The key that signs heartbeat batches and task receipts. Usually the account's key.
     pub host_key: PublicKey,
-    /// Random name of its data directory: a wiped disk under an old name is noticed by it.
+    /// Random id of the node's data directory. Used to detect a node that has lost its data but kept its identity.
     pub store_id: Hash,
-    /// Where to dial it: at most [`MAX_ADDRESSES`] of [`MAX_ADDRESS_BYTES`].
+    /// Dial addresses: at most [`MAX_ADDRESSES`], each at most [`MAX_ADDRESS_BYTES`] bytes.
     pub addresses: Vec<String>,
-    /// Where its electricity comes from.
+    /// The region of the node's power grid.
     pub region: Region,
 }
 
-/// A registration by whoever holds its transport key: nobody can take that key from somebody else's registration, or change what is said with it.
+/// A registration signed by its transport key. The signature is a proof of possession, so another account cannot
+/// register the key or alter the data.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignedRegistration {
     #[serde(flatten)]
     pub registration: NodeRegistration,
-    /// By the transport key, for one account of one chain.
+    /// Signature by the transport key, bound to one account and chain.
     pub signature: Signature,
 }
 
-/// What is said about one agent.
+/// The data with which an agent is registered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct AgentRegistration {
-    /// Signs its receipts, which name agent and host: to know somebody else's key is of no use.
+    /// The key that signs the agent's receipts. Registering another agent's public key is harmless, because each
+    /// receipt also names its agent and host.
     pub key: PublicKey,
     pub class: AgentClass,
-    /// What it can do.
+    /// The agent's capabilities.
     pub capabilities: Capabilities,
 }
 
 impl SignedRegistration {
-    /// Whether every field is within its limits and the transport key signed all of them for this account.
+    /// Checks the field limits and the transport key's signature for this account.
     pub(crate) fn check(&self, context: &ChainContext, account: &AccountId) -> Result<(), Rejection> {
         self.registration.check()?;
         let message = self.registration.message(context, account);
@@ -65,7 +67,7 @@ impl SignedRegistration {
 }
 
 impl NodeRegistration {
-    /// Signs it for an account with the transport key it names.
+    /// Signs the registration for an account with its transport key.
     #[must_use]
     pub fn sign(self, context: &ChainContext, account: &AccountId, transport: &SecretKey) -> SignedRegistration {
         let signature = transport.sign(self.message(context, account).as_bytes());
@@ -76,20 +78,20 @@ impl NodeRegistration {
         signing_hash(Domain::NodeRegistration, context, &encode(&(account, self)))
     }
 
-    /// Whether every field is within its limits.
+    /// Checks the field limits.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
-        within("transport key (bytes)", self.transport_key.len() as u64, 1, MAX_TRANSPORT_KEY_BYTES as u64)?;
+        within(Field::TransportKey, self.transport_key.len() as u64, 1, MAX_TRANSPORT_KEY_BYTES as u64)?;
         check_addresses(&self.addresses)
     }
 }
 
-/// Addresses are printed on the terminals of others: letters, digits and signs of ASCII only.
+/// Validates addresses. Only printable ASCII is allowed, because other users' terminals display them.
 pub(super) fn check_addresses(addresses: &[String]) -> Result<(), Rejection> {
-    within("addresses", addresses.len() as u64, 0, MAX_ADDRESSES as u64)?;
+    within(Field::Addresses, addresses.len() as u64, 0, MAX_ADDRESSES as u64)?;
     for address in addresses {
-        within("address (bytes)", address.len() as u64, 1, MAX_ADDRESS_BYTES as u64)?;
+        within(Field::AddressLength, address.len() as u64, 1, MAX_ADDRESS_BYTES as u64)?;
         for byte in address.bytes() {
-            within("character of an address", u64::from(byte), u64::from(b'!'), u64::from(b'~'))?;
+            within(Field::AddressByte, u64::from(byte), u64::from(b'!'), u64::from(b'~'))?;
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Whether hosts serve: what most voters of their sector say of them, day by day.
+//! Host liveness, decided daily by a majority of the sector's voters.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,64 +7,72 @@ use super::{NodeRecord, placement, voters};
 use crate::features::grants;
 use crate::parameters::Parameter;
 use crate::types::{NodeId, PERIOD_MS, SectorId};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Days of service after which a host counts as proven: it may have any number of agents, and votes in sectors.
+/// Number of days that a host must be online to count as proven. A proven host is exempt from the agent limit for new
+/// hosts and is preferred as a sector voter.
 pub const PROVEN_DAYS: u32 = 3;
 
-/// How a host serves, by the word of others: most voters of its sector, and the validator who sponsored it.
+/// A host's liveness and reachability, as reported by its sector's voters and its sponsoring validator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Service {
-    /// Days on which it was there; counted up to [`PROVEN_DAYS`].
+    /// Number of days online, capped at [`PROVEN_DAYS`].
     pub days: u32,
-    /// The last day on which it was there, or on which it registered something, counted from 1970.
+    /// The last day on which the host was online or submitted a registration, in days since 1970.
     pub seen: u64,
-    /// The first day on which it was away, if it has not been seen since: its places and votes are others' until it is back.
+    /// The day on which the host went offline, or `None` if it is online. An offline host loses its cluster capacity to
+    /// other nodes and may be replaced as a voter.
     pub away_since: Option<u64>,
-    /// Whether a validator dialled it at its addresses. Only such nodes are made leads, voters or validators.
+    /// Whether a validator has dialled the node's addresses. Only reachable nodes become cluster leads, voters or
+    /// validators.
     pub is_reachable: bool,
 }
 
 impl Service {
-    /// That of a node of the genesis, whose makers answer for it.
+    /// Returns the record for a genesis node. Genesis nodes start as proven and reachable.
     pub(crate) const fn vouched(period: u64) -> Self {
         Self { days: PROVEN_DAYS, seen: period, away_since: None, is_reachable: true }
     }
 
-    /// Whether it counts for places and votes.
+    /// Returns whether the host is offline. Offline hosts are ignored for placement and voting.
     #[must_use]
     pub const fn is_away(&self) -> bool {
         self.away_since.is_some()
     }
 
-    /// Whether others have seen it serve.
+    /// Returns whether the host has been online for [`PROVEN_DAYS`] days.
     #[must_use]
     pub const fn is_proven(&self) -> bool {
         self.days >= PROVEN_DAYS
     }
 }
 
-/// What came of a word on a host.
+/// The result of recording a host's liveness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Noted {
+pub(super) enum LivenessResult {
     Stays,
-    /// It has been away for so long that it is to leave.
+    /// The host has been offline long enough to be deregistered.
     Gone,
 }
 
-/// Takes down that a host was there on a day, or away.
-pub(super) fn note(working: &mut Working<'_>, id: NodeId, period: u64, is_away: bool) -> Result<Noted, Stop> {
+/// Records whether a host was online or offline on a day.
+pub(super) fn note(
+    working: &mut WorkingState<'_>,
+    id: NodeId,
+    period: u64,
+    is_away: bool,
+) -> Result<LivenessResult, ExecError> {
     let mut node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
     if period <= node.service.seen {
-        // An older day, or that on which it came.
-        return Ok(Noted::Stays);
+        // The report is for an earlier day, or for the day on which the host joined.
+        return Ok(LivenessResult::Stays);
     }
     if !is_away {
         node.service.days = node.service.days.saturating_add(1).min(PROVEN_DAYS);
         grants::refill(working, &node.account)?;
-        came_back(working, &mut node, period)?;
+        mark_online(working, &mut node, period)?;
         working.write(NodeRecord::key(id), &node);
-        return Ok(Noted::Stays);
+        return Ok(LivenessResult::Stays);
     }
     let since = match node.service.away_since {
         Some(since) => since,
@@ -79,17 +87,18 @@ pub(super) fn note(working: &mut Working<'_>, id: NodeId, period: u64, is_away: 
         voters::replace(working, id)?;
     }
     let away_ms = period.saturating_sub(since).saturating_mul(PERIOD_MS);
-    let is_gone = away_ms >= working.parameter(Parameter::GoneMs) && !is_validator(working, id);
-    Ok(if is_gone { Noted::Gone } else { Noted::Stays })
+    let is_gone = away_ms >= working.parameter(Parameter::DeregisterAfterMs) && !is_validator(working, id);
+    Ok(if is_gone { LivenessResult::Gone } else { LivenessResult::Stays })
 }
 
-/// A voter without agents was away. It loses its seat only in the sector that says so, and gets no other until it says that it is back.
+/// Records that a voter without agents was offline, and replaces it in the reporting sector only. The node cannot
+/// become a voter again until it resubmits its addresses.
 pub(super) fn note_voter_away(
-    working: &mut Working<'_>,
+    working: &mut WorkingState<'_>,
     id: NodeId,
     sector: SectorId,
     period: u64,
-) -> Result<(), Stop> {
+) -> Result<(), ExecError> {
     let mut node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
     if period <= node.service.seen {
         return Ok(());
@@ -99,8 +108,9 @@ pub(super) fn note_voter_away(
     voters::replace_in(working, sector, id)
 }
 
-/// A host was there on a day, or signed something: its places are its own again. The caller writes the record.
-pub(super) fn came_back(working: &mut Working<'_>, node: &mut NodeRecord, period: u64) -> Result<(), Stop> {
+/// Marks a host as online on a day, so that its agents count against cluster capacity again. The caller writes the
+/// record.
+pub(super) fn mark_online(working: &mut WorkingState<'_>, node: &mut NodeRecord, period: u64) -> Result<(), ExecError> {
     node.service.seen = node.service.seen.max(period);
     if node.service.away_since.take().is_some() {
         placement::count_away(working, node)?;
@@ -108,8 +118,9 @@ pub(super) fn came_back(working: &mut Working<'_>, node: &mut NodeRecord, period
     Ok(())
 }
 
-/// Whoever has a seat among the validators stays until a vote takes it.
-fn is_validator(working: &Working<'_>, id: NodeId) -> bool {
+/// Returns whether the node is in the current or the next validator set. Validators stay registered until a vote
+/// removes them.
+fn is_validator(working: &WorkingState<'_>, id: NodeId) -> bool {
     let chain = &working.chain;
     chain.validators.get(id).is_some() || chain.next_validators.as_ref().is_some_and(|next| next.get(id).is_some())
 }

@@ -1,4 +1,4 @@
-//! What accounts pay for others, by the minute.
+//! Per-minute rate limit on sponsored registrations.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,22 +7,22 @@ use crate::parameters::Parameter;
 use crate::rejection::Rejection;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, TimeMs};
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
 /// The window in which sponsored registrations are counted.
 const SPONSOR_WINDOW_MS: u64 = 60_000;
 
-/// What an account has sponsored in the running minute of block time.
+/// An account's sponsored registrations in the current one-minute window of block time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct Sponsorship {
-    /// When the minute began.
+    /// Start of the window.
     pub since: TimeMs,
-    /// Registrations in it.
+    /// Number of registrations in the window.
     pub count: u64,
 }
 
 impl Sponsorship {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cs";
 
     pub(crate) fn key(sponsor: &AccountId) -> Vec<u8> {
@@ -30,8 +30,8 @@ impl Sponsorship {
     }
 }
 
-/// Counts one more, unless it was the last of the minute already.
-pub(super) fn count(working: &mut Working<'_>, sponsor: &AccountId) -> Result<(), Stop> {
+/// Counts one sponsored registration, or rejects it if the rate limit is reached.
+pub(super) fn count(working: &mut WorkingState<'_>, sponsor: &AccountId) -> Result<(), ExecError> {
     let key = Sponsorship::key(sponsor);
     let limit = working.parameter(Parameter::SponsoredPerMinute);
     let mut window: Sponsorship = working.read(&key)?.unwrap_or_default();
@@ -46,8 +46,9 @@ pub(super) fn count(working: &mut Working<'_>, sponsor: &AccountId) -> Result<()
     Ok(())
 }
 
-/// Whether a validator pays the fee, which it does only after a puzzle was solved and the addresses named were dialled.
-pub(super) fn is_vouched(working: &Working<'_>, call: &Call<'_>) -> bool {
+/// Returns whether a validator pays the fee. A validator does so only after the node has solved a proof-of-work puzzle
+/// and the validator has dialled the node's addresses.
+pub(super) fn is_paid_by_validator(working: &WorkingState<'_>, call: &Call<'_>) -> bool {
     let payer = call.sponsor.unwrap_or(call.account);
     working.chain.validators.0.iter().any(|seat| seat.account == payer)
 }

@@ -1,18 +1,19 @@
-//! Who votes in the groups of sectors.
+//! Selection and replacement of sector voters.
 
 use super::{NodeRecord, SectorRecord};
 use crate::parameters::Parameter;
 use crate::state::decode_record;
 use crate::types::{NodeId, SectorId};
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Voters of a sector's group, where the mesh has as many nodes.
+/// Number of voters in a sector's Raft group, if the mesh has enough nodes.
 pub const SECTOR_VOTERS: usize = 3;
-/// Nodes looked at when voters are borrowed; far above the nodes a mesh has.
+/// Maximum number of nodes to scan for voter candidates. Far above the expected size of a mesh.
 const MAX_NODES: usize = 100_000;
 
-/// The voters of a new sector. Its own node comes first among equals; the caller writes that one.
-pub(super) fn name(working: &mut Working<'_>, own: &mut NodeRecord) -> Result<Vec<NodeId>, Stop> {
+/// Selects the voters of a new sector. `own` is the sector's first node and wins ties. The caller writes that node's
+/// record.
+pub(super) fn name(working: &mut WorkingState<'_>, own: &mut NodeRecord) -> Result<Vec<NodeId>, ExecError> {
     let mut all = candidates(working, Some(own.id))?;
     all.extend(own.service.is_reachable.then(|| own.clone()));
     rank(working, &mut all, own.id);
@@ -29,14 +30,15 @@ pub(super) fn name(working: &mut Working<'_>, own: &mut NodeRecord) -> Result<Ve
     Ok(voters)
 }
 
-/// Gives the seats of a node that is away to others that are there; where there is nobody, it keeps them.
-pub(super) fn replace(working: &mut Working<'_>, gone: NodeId) -> Result<(), Stop> {
+/// Replaces an offline voter in all its sectors. The node stays a voter in sectors for which no replacement is
+/// available.
+pub(super) fn replace(working: &mut WorkingState<'_>, gone: NodeId) -> Result<(), ExecError> {
     let sectors = working.globals().counters.next_sector;
     (0..sectors.0).try_for_each(|id| replace_in(working, SectorId(id), gone))
 }
 
-/// The same for its seat in one sector.
-pub(super) fn replace_in(working: &mut Working<'_>, id: SectorId, gone: NodeId) -> Result<(), Stop> {
+/// Replaces an offline voter in one sector.
+pub(super) fn replace_in(working: &mut WorkingState<'_>, id: SectorId, gone: NodeId) -> Result<(), ExecError> {
     let mut sector: SectorRecord = working.must_read(&SectorRecord::key(id))?;
     if !sector.voters.contains(&gone) {
         return Ok(());
@@ -57,8 +59,9 @@ pub(super) fn replace_in(working: &mut Working<'_>, id: SectorId, gone: NodeId) 
     Ok(())
 }
 
-/// The voters of a sector that send no heartbeats anywhere: only their fellows can miss them.
-pub(super) fn agentless(working: &Working<'_>, sector: &SectorRecord) -> Result<Vec<NodeId>, Stop> {
+/// Returns the sector's voters that have no agents. They send no heartbeats, so only the other voters notice when they
+/// fail.
+pub(super) fn agentless(working: &WorkingState<'_>, sector: &SectorRecord) -> Result<Vec<NodeId>, ExecError> {
     let mut found = Vec::new();
     for voter in &sector.voters {
         let node: Option<NodeRecord> = working.read(&NodeRecord::key(*voter))?;
@@ -67,15 +70,15 @@ pub(super) fn agentless(working: &Working<'_>, sector: &SectorRecord) -> Result<
     Ok(found)
 }
 
-/// Those who are there come first, then those who have shown that they serve, so that idle nodes of one person never make a majority;
-/// then `first`, then those with the fewest seats, the lowest number first.
-fn rank(working: &Working<'_>, nodes: &mut [NodeRecord], first: NodeId) {
+/// Sorts voter candidates, best first. Prefers, in order: online nodes, proven nodes, the node `first`, nodes that vote
+/// in fewer sectors, and lower ids. Preferring proven nodes keeps new Sybil nodes from forming a majority.
+fn rank(working: &WorkingState<'_>, nodes: &mut [NodeRecord], first: NodeId) {
     let must_serve = working.parameter(Parameter::NewHostAgents) > 0;
     let is_idle = |node: &NodeRecord| must_serve && !node.service.is_proven();
     nodes.sort_by_key(|node| (node.service.is_away(), is_idle(node), node.id != first, node.voter_seats, node.id));
 }
 
-fn candidates(working: &Working<'_>, but: Option<NodeId>) -> Result<Vec<NodeRecord>, Stop> {
+fn candidates(working: &WorkingState<'_>, but: Option<NodeId>) -> Result<Vec<NodeRecord>, ExecError> {
     let mut nodes: Vec<NodeRecord> = Vec::new();
     for (key, value) in working.scan(NodeRecord::PREFIX, MAX_NODES)? {
         nodes.push(decode_record(&key, &value)?);

@@ -1,4 +1,5 @@
-//! Upgrades: a protocol version takes effect between two blocks, once it is voted and enough validators run it (ADR 0049).
+//! Protocol upgrades. A version activates between two blocks, once it has passed a vote and enough validators support
+//! it (ADR 0049).
 
 mod record;
 pub(crate) mod signal;
@@ -8,23 +9,25 @@ pub use record::{Outdated, PendingUpgrade, ProtocolRecord};
 use crate::features::validators::seats;
 use crate::parameters::Parameter;
 use crate::state::StateError;
-use crate::working::Working;
+use crate::working::WorkingState;
 
-/// The newest protocol version that this program runs. It runs all earlier ones too.
+/// The newest protocol version that this build supports. All earlier versions are supported too.
 pub const NEWEST_VERSION: u64 = 2;
 
-/// From this version on, the title of a proposal holds no control characters.
+/// The first version that forbids control characters in proposal titles.
 pub(crate) const PLAIN_TITLES: u64 = 2;
 
-pub(crate) fn protocol(working: &Working<'_>) -> Result<ProtocolRecord, StateError> {
+pub(crate) fn protocol(working: &WorkingState<'_>) -> Result<ProtocolRecord, StateError> {
     Ok(working.read(ProtocolRecord::KEY)?.unwrap_or_default())
 }
 
-/// At the end of a block: puts the voted version in force for the next one, if enough validators run it.
-pub(crate) fn turn(working: &mut Working<'_>) -> Result<(), StateError> {
+/// Activates the protocol version that governance approved, if enough validators support it. Runs at the end of a
+/// block, and takes effect in the next block.
+pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     let record = protocol(working)?;
     let pending = record.pending(working.parameter(Parameter::ProtocolVersion), &working.chain.validators);
-    // While a seat changes hands, those who were counted are not those who have to go on.
+    // Do not activate during a validator-set change. The signals came from the old set, so the new set may not be
+    // ready.
     if let Some(PendingUpgrade { version, .. }) = pending.filter(PendingUpgrade::is_ready)
         && !seats::is_changing(working)?
     {

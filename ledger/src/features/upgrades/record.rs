@@ -1,4 +1,4 @@
-//! The protocol version in force, and who is ready for a later one.
+//! The active protocol version and the validators' readiness for the next one.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,33 +8,35 @@ use std::collections::BTreeMap;
 use crate::finality::ValidatorSet;
 use crate::types::{Height, NodeId};
 
-/// The rules that the next block follows. No version may change its key or its encoding: by it older programs learn that they are too old.
+/// The protocol version of the next block. This record's storage key and encoding must never change, because older
+/// builds read it to detect that they are outdated.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct ProtocolRecord {
     pub version: u64,
-    /// The first block of that version.
+    /// Height at which this version became active.
     pub since: Height,
-    /// The newest version that each validator runs, as far as it has said so.
+    /// Maps each validator to the newest version that it supports, as last signalled.
     pub signals: BTreeMap<NodeId, u64>,
 }
 
-/// A version that is voted and not in force yet.
+/// A protocol version that has passed a vote but is not active yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PendingUpgrade {
     pub version: u64,
-    /// Validators that have said that they run it.
+    /// Validators that have signalled support for it.
     pub ready: Vec<NodeId>,
-    /// The other validators.
+    /// Validators that have not signalled support.
     pub missing: Vec<NodeId>,
-    /// So many have to be ready.
+    /// Number of ready validators required for activation.
     pub needed: usize,
 }
 
-/// The chain has gone on to rules that a node does not know.
+/// The chain uses a protocol version that this node does not support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "from block {since} on the chain needs protocol version {needed}, this node runs up to version {supported} and has stopped following \
-     it; install a newer mesh30k and start it on the same data directory"
+    "the chain needs protocol version {needed} from block {since}, but this node supports up to version \
+     {supported} and has stopped following it; install a newer mesh30k and start it with the same data \
+     directory"
 )]
 pub struct Outdated {
     pub since: Height,
@@ -51,10 +53,10 @@ impl Default for ProtocolRecord {
 impl ProtocolRecord {
     pub(crate) const KEY: &'static [u8] = b"gU";
 
-    /// Whether a node that runs versions up to `supported` may carry out the next block.
+    /// Checks that a node supporting versions up to `supported` can execute the next block.
     ///
     /// # Errors
-    /// What its operator is to be told, if not.
+    /// Returns [`Outdated`] if the active version is newer.
     pub const fn check(&self, supported: u64) -> Result<(), Outdated> {
         if self.version > supported {
             return Err(Outdated { since: self.since, needed: self.version, supported });
@@ -62,14 +64,16 @@ impl ProtocolRecord {
         Ok(())
     }
 
-    /// How far the voted version has come; nothing unless it is later than the one in force.
+    /// Returns the validators' readiness for the approved version `voted`, or `None` if it is not newer than the active
+    /// version.
     pub(crate) fn pending(&self, voted: u64, validators: &ValidatorSet) -> Option<PendingUpgrade> {
         if voted <= self.version {
             return None;
         }
         let runs_it = |node: &NodeId| self.signals.get(node).is_some_and(|newest| *newest >= voted);
         let (ready, missing) = validators.0.iter().map(|seat| seat.node).partition(runs_it);
-        // A quorum and half of the rest: with a bare quorum, the next fault would stop the chain.
+        // Require a quorum plus half of the remaining validators. Validators that have not upgraded stop at activation,
+        // so with a bare quorum a single further failure would halt the chain.
         let needed = validators.len().saturating_add(validators.quorum()).div_ceil(2);
         Some(PendingUpgrade { version: voted, ready, missing, needed })
     }
@@ -80,7 +84,8 @@ impl PendingUpgrade {
         self.ready.len() >= self.needed
     }
 
-    /// Whether a node that runs versions up to `supported` is counted on the wrong side: it was updated, or set back.
+    /// Returns whether the node must signal its version again. This happens after an upgrade or downgrade, when its
+    /// recorded signal differs from `supported`, its newest supported version.
     #[must_use]
     pub fn awaits_signal(&self, node: NodeId, supported: u64) -> bool {
         let wrong_side = if supported >= self.version { &self.missing } else { &self.ready };

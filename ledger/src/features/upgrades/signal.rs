@@ -1,4 +1,4 @@
-//! A validator says which protocol versions it runs.
+//! Version signalling by validators.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,18 +6,19 @@ use serde::{Deserialize, Serialize};
 
 use super::{ProtocolRecord, protocol};
 use crate::parameters::Parameter;
-use crate::rejection::{Rejection, within};
+use crate::rejection::{Field, Missing, Rejection, within};
 use crate::types::NodeId;
-use crate::working::{Call, Stop, Working};
+use crate::working::{Call, ExecError, WorkingState};
 
-/// Says which versions the account's validator runs; a later word replaces an earlier one. Nodes send it by themselves.
+/// Signals a validator's newest supported protocol version, replacing any earlier signal. Nodes send this operation
+/// automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignalVersion {
-    /// The newest; at least the one in force.
+    /// The newest supported version. Must be at least the active one.
     pub version: u64,
 }
 
-/// A validator said which versions it runs.
+/// A validator signalled its newest supported version.
 #[derive(
     Debug,
     Clone,
@@ -31,19 +32,19 @@ pub struct SignalVersion {
     Deserialize,
     JsonSchema,
 )]
-#[error("validator {node} runs protocol versions up to {version}")]
+#[error("validator {node} supports protocol versions up to {version}")]
 pub struct VersionSignalled {
     pub node: NodeId,
     pub version: u64,
 }
 
 impl SignalVersion {
-    pub(crate) fn apply(&self, working: &mut Working<'_>, call: &Call<'_>) -> Result<VersionSignalled, Stop> {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<VersionSignalled, ExecError> {
         let mut record = protocol(working)?;
-        within("protocol version", self.version, record.version, Parameter::ProtocolVersion.bounds().1)?;
+        within(Field::ProtocolVersion, self.version, record.version, Parameter::ProtocolVersion.bounds().1)?;
         let validators = &working.chain.validators;
-        let unknown = || Rejection::Unknown { what: "a validator with account".into(), id: call.account.to_string() };
-        let node = validators.0.iter().find(|seat| seat.account == call.account).ok_or_else(unknown)?.node;
+        let unknown = Rejection::Unknown(Missing::ValidatorAccount(call.account));
+        let node = validators.0.iter().find(|seat| seat.account == call.account).ok_or(unknown)?.node;
         record.signals.retain(|node, _| validators.get(*node).is_some());
         record.signals.insert(node, self.version);
         working.write(ProtocolRecord::KEY.to_vec(), &record);

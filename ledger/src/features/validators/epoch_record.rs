@@ -1,4 +1,4 @@
-//! The validators of epochs, kept for as long as what they signed can be held against them.
+//! Validator sets of recent epochs. Each is kept until the deadline for evidence from its epoch.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
@@ -7,17 +7,17 @@ use crate::finality::ValidatorSet;
 use crate::state::keyspace::key;
 use crate::types::{Epoch, TimeMs};
 
-/// An epoch that runs, or that ended not long ago.
+/// The validator set and end time of the current or a recent epoch.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct EpochRecord {
-    /// Who voted in it, with which keys.
+    /// The epoch's validators and their keys.
     pub validators: ValidatorSet,
-    /// Block time of the last block of it; nothing while it runs.
+    /// Time of the epoch's last block, or `None` for the current epoch.
     pub ended: Option<TimeMs>,
 }
 
 impl EpochRecord {
-    /// Begins the keys of all of them.
+    /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"cN";
 
     pub(crate) fn key(epoch: Epoch) -> Vec<u8> {
@@ -26,9 +26,10 @@ impl EpochRecord {
 }
 
 impl EpochRecord {
-    /// Whether what its validators signed still counts against them: while it runs, and as long after as bonds answer.
+    /// Returns whether evidence from this epoch is still accepted: during the epoch and for `window_ms` (the unbonding
+    /// period) after it.
     #[must_use]
-    pub fn is_answerable(&self, now: TimeMs, window_ms: u64) -> bool {
+    pub fn accepts_evidence(&self, now: TimeMs, window_ms: u64) -> bool {
         self.ended.is_none_or(|ended| now <= ended.plus_ms(window_ms))
     }
 }

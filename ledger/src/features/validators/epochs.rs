@@ -1,26 +1,26 @@
-//! Who voted in which epoch, written down when an epoch begins: what was signed in it may come to light after it ended.
+//! Epoch history. Records each epoch's validators, because evidence of an offence may arrive after the epoch has ended.
 
 use super::EpochRecord;
 use crate::finality::Validator;
 use crate::parameters::Parameter;
-use crate::rejection::Rejection;
+use crate::rejection::{EvidenceFlaw, Rejection};
 use crate::state::{StateError, decode_record};
-use crate::types::{Epoch, NodeId, SpanMs};
-use crate::working::{Stop, Working};
+use crate::types::{Epoch, NodeId};
+use crate::working::{ExecError, WorkingState};
 
-/// Epochs remembered at once, at most; beyond it the oldest is forgotten.
+/// Maximum number of epochs kept. The oldest is dropped first.
 pub const MAX_EPOCHS: usize = 64;
 
-/// Writes down the validators of an epoch with its first block, closes the one before, and forgets those that answer no more. Tells
-/// whether this is such a block.
-pub(crate) fn note(working: &mut Working<'_>) -> Result<bool, StateError> {
+/// Updates the epoch history in the first block of an epoch: records the new validators, closes the previous epoch and
+/// prunes expired ones. Returns whether this block is the first of its epoch.
+pub(crate) fn note(working: &mut WorkingState<'_>) -> Result<bool, StateError> {
     let key = EpochRecord::key(working.chain.epoch);
     if working.get(&key)?.is_some() {
         return Ok(false);
     }
     let (now, last, window_ms) = (working.now, working.tip.time, working.parameter(Parameter::UnbondingMs));
     let mut known = working.scan(EpochRecord::PREFIX, MAX_EPOCHS)?.into_iter();
-    // They stand in order of epoch; with the new one there are as many as may be.
+    // Records are ordered by epoch. Drop the oldest to make room for the new one.
     let surplus = known.len().saturating_add(1).saturating_sub(MAX_EPOCHS);
     for (old, _) in known.by_ref().take(surplus) {
         working.remove(old);
@@ -28,7 +28,7 @@ pub(crate) fn note(working: &mut Working<'_>) -> Result<bool, StateError> {
     for (old, value) in known {
         let mut record: EpochRecord = decode_record(&old, &value)?;
         let ended = *record.ended.get_or_insert(last);
-        if record.is_answerable(now, window_ms) {
+        if record.accepts_evidence(now, window_ms) {
             if ended == last {
                 working.write(old, &record);
             }
@@ -41,15 +41,14 @@ pub(crate) fn note(working: &mut Working<'_>) -> Result<bool, StateError> {
     Ok(true)
 }
 
-impl Working<'_> {
-    /// The seat a node had in an epoch whose validators still answer for what they signed.
-    pub(crate) fn answering_seat(&self, epoch: Epoch, node: NodeId) -> Result<Validator, Stop> {
+impl WorkingState<'_> {
+    /// Looks up a node in an epoch's validator set. Fails if the deadline for evidence from that epoch has passed.
+    pub(crate) fn slashable_validator(&self, epoch: Epoch, node: NodeId) -> Result<Validator, ExecError> {
         let record: Option<EpochRecord> = self.read(&EpochRecord::key(epoch))?;
         let window_ms = self.parameter(Parameter::UnbondingMs);
-        let why = |text: String| Stop::from(Rejection::BadEvidence(text));
-        let record = record.ok_or_else(|| why(format!("epoch {epoch} has not begun, or is forgotten")))?;
-        if !record.is_answerable(self.now, window_ms) {
-            return Err(why(format!("epoch {epoch} ended longer than {} ago", SpanMs(window_ms))));
+        let record = record.ok_or(Rejection::BadEvidence(EvidenceFlaw::UnknownEpoch(epoch)))?;
+        if !record.accepts_evidence(self.now, window_ms) {
+            return Err(Rejection::BadEvidence(EvidenceFlaw::TooOld { epoch, window_ms }).into());
         }
         Ok(*record.validators.get(node).ok_or(Rejection::UnknownNode(node))?)
     }

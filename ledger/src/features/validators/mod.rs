@@ -1,4 +1,4 @@
-//! Who validates, epoch by epoch.
+//! The validator set and its history by epoch.
 
 mod epoch_record;
 pub(crate) mod epochs;

@@ -1,7 +1,8 @@
-//! Who validates: seats are given and taken by vote, one at a time, and the set changes between two blocks.
+//! Validator-set changes by vote. Seats are added or removed one at a time, between two blocks.
 //!
-//! A vote that passes writes down the *next* set. The block after that names it in its header and is the last of its epoch: its
-//! certificate, by the old set, is what everybody follows into the new one. The block after it is made and certified by the new set.
+//! A passed proposal records the *next* set. The following block names that set in its header and is the last block of
+//! its epoch. Its certificate, signed by the old set, proves the change to all nodes. The new set proposes and
+//! certifies the block after that.
 
 use crate::codec::{CodecError, decode};
 use crate::features::governance::SeatChange;
@@ -9,73 +10,73 @@ use crate::features::staking::{BondRecord, StakeRole};
 use crate::features::topology::NodeRecord;
 use crate::finality::{Validator, ValidatorSet};
 use crate::parameters::Parameter;
-use crate::rejection::Rejection;
+use crate::rejection::{Done, Field, Limit, Missing, Rejection};
 use crate::state::{ChangeSet, StateError, keyspace};
 use crate::types::Uftns;
-use crate::working::{Stop, Working};
+use crate::working::{ExecError, WorkingState};
 
-/// Seats a set keeps at least, once it has as many: the fewest among which one liar is harmless.
+/// Minimum number of validators. Four is the smallest set that tolerates one Byzantine validator.
 pub const MIN_SEATS: usize = 4;
-/// Seats of a set, at most.
+/// Maximum number of validators.
 pub const MAX_SEATS: usize = 21;
 
-/// Bytes of an encoded set, at most.
+/// Maximum size of an encoded validator set, in bytes.
 const VALIDATORS_BYTES_MAX: usize = 16 * 1_024;
 
-/// Whether a block that changed this was the last of its epoch.
+/// Returns whether a block's changes end the epoch.
 #[must_use]
 pub fn ends_epoch(changes: &ChangeSet) -> bool {
     changes.contains_key(keyspace::EPOCH)
 }
 
-/// The validators that a block's changes bring, if it was the last of its epoch.
+/// Returns the new validator set if the block with these changes was the last of its epoch.
 ///
 /// # Errors
-/// Changes that no block makes.
+/// Fails if the set cannot be decoded, which never happens for an executed block.
 pub fn next_validators(changes: &ChangeSet) -> Result<Option<ValidatorSet>, CodecError> {
     let written = changes.get(keyspace::VALIDATORS).and_then(Option::as_ref).filter(|_| ends_epoch(changes));
     written.map(|bytes| decode(bytes, VALIDATORS_BYTES_MAX)).transpose()
 }
 
-/// Whether another change is still to take effect.
-pub(crate) fn is_changing(working: &Working<'_>) -> Result<bool, StateError> {
+/// Returns whether a validator-set change is pending.
+pub(crate) fn is_changing(working: &WorkingState<'_>) -> Result<bool, StateError> {
     Ok(working.get(keyspace::NEXT_VALIDATORS)?.is_some())
 }
 
-/// Writes down the set after this change.
-pub(crate) fn change(working: &mut Working<'_>, change: &SeatChange) -> Result<(), Stop> {
+/// Validates a validator change and stores the result as the next validator set.
+pub(crate) fn change(working: &mut WorkingState<'_>, change: &SeatChange) -> Result<(), ExecError> {
     let mut seats = working.chain.validators.0.clone();
     let found = seats.binary_search_by_key(&change.node, |seat| seat.node);
     match (change.key, found) {
         (None, Err(_)) => {
-            return Err(Rejection::Unknown { what: "validator".into(), id: change.node.to_string() }.into());
+            return Err(Rejection::Unknown(Missing::Validator(change.node)).into());
         }
         (None, Ok(place)) => {
             seats.remove(place);
             if seats.len() < MIN_SEATS {
                 let found = seats.len() as u64;
                 let (min, max) = (MIN_SEATS as u64, MAX_SEATS as u64);
-                return Err(Rejection::OutOfBounds { field: "validators".into(), found, min, max }.into());
+                return Err(Rejection::OutOfBounds { field: Field::Validators, found, min, max }.into());
             }
         }
         (Some(key), found) => {
             let node: NodeRecord =
                 working.read(&NodeRecord::key(change.node))?.ok_or(Rejection::UnknownNode(change.node))?;
-            working.must_be_free(&node.account)?;
+            working.must_not_be_jailed(&node.account)?;
             must_be_bonded(working, &node)?;
             if !node.service.is_reachable {
                 return Err(Rejection::NodeUnreachable(node.id).into());
             }
             let seat = Validator { node: node.id, key, account: node.account };
             if seats.iter().any(|other| other.key == key) {
-                return Err(Rejection::AlreadyDone(format!("key {key} holds a seat")).into());
+                return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
             }
             match found {
                 Ok(place) => seats.splice(place..=place, [seat]).for_each(drop),
                 Err(place) => seats.insert(place, seat),
             }
             if seats.len() > MAX_SEATS {
-                let (what, found, max) = ("validators".into(), seats.len() as u64, MAX_SEATS as u64);
+                let (what, found, max) = (Limit::Validators, seats.len() as u64, MAX_SEATS as u64);
                 return Err(Rejection::TooMany { what, found, max }.into());
             }
         }
@@ -84,18 +85,18 @@ pub(crate) fn change(working: &mut Working<'_>, change: &SeatChange) -> Result<(
     Ok(())
 }
 
-fn must_be_bonded(working: &Working<'_>, node: &NodeRecord) -> Result<(), Stop> {
+fn must_be_bonded(working: &WorkingState<'_>, node: &NodeRecord) -> Result<(), ExecError> {
     let needed = Uftns(working.parameter(Parameter::ValidatorBond));
     let record: BondRecord = working.read(&BondRecord::key(&node.account))?.unwrap_or_default();
     let bonded = record.bonded.get(&StakeRole::Validator).copied().unwrap_or_default();
     if bonded < needed {
-        return Err(Rejection::BondTooSmall { duty: StakeRole::Validator, needed, bonded }.into());
+        return Err(Rejection::BondTooSmall { role: StakeRole::Validator, needed, bonded }.into());
     }
     Ok(())
 }
 
-/// Ends the epoch of a block whose header named another set than its own.
-pub(crate) fn turn(working: &mut Working<'_>) {
+/// Ends the epoch and activates the next validator set, if this block's header named one.
+pub(crate) fn advance(working: &mut WorkingState<'_>) {
     let Some(next) = working.chain.next_validators.take() else { return };
     let epoch = working.chain.epoch.next();
     working.write(keyspace::VALIDATORS.to_vec(), &next);

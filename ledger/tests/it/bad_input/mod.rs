@@ -1,7 +1,11 @@
-//! Bad input of every kind: zero, maximum, overflow, oneself, wrong state, wrong owner, twice, late, early. Always a typed reason
-//! and one line of text, in a fixed order of precedence, and nothing changed but nonce and fee.
+//! Invalid input for every operation: zero, maximum, overflow, self-reference, wrong state, wrong owner, duplicate, too
+//! late and too early.
+//!
+//! Each case must produce a typed rejection with a one-line message, follow a fixed order of checks, and change only
+//! the sender's nonce and fee.
 
 mod contents;
+mod history;
 mod scene;
 mod table;
 
@@ -12,7 +16,7 @@ use scene::{examples, scene, unchanged};
 use std::collections::BTreeSet;
 
 #[test]
-fn one_of_every_kind_would_be_carried_out() {
+fn every_operation_has_valid_example() {
     let scene = scene();
     let mut kinds = BTreeSet::new();
     for (who, op) in examples(&scene) {
@@ -21,16 +25,17 @@ fn one_of_every_kind_would_be_carried_out() {
         assert!(outcome.is_executed(), "{op:?}: {outcome:?}");
         kinds.insert(encode(&op)[0]);
     }
-    // The first byte is the variant; the next one after the last is none.
+    // The first byte is the enum variant. The value after the last known variant must fail to decode.
     let last = *kinds.last().unwrap();
     assert_eq!(kinds.len(), usize::from(last) + 1, "a kind is missing");
     assert!(decode::<Operation>(&[last + 1; 300], 300).is_err(), "a kind was added and has no example here");
 }
 
-/// Every byte, every four and every eight bytes of every operation as zeroes and as ones: this reaches zero and the maximum of
-/// every field, and names nobody has. Whatever still reads is carried out or refused whole.
+/// Overwrites each span of 1, 4, 8, 20 and 32 bytes in each operation, first with zeros and then with ones. This
+/// produces the minimum and maximum of every field, and ids that do not exist. If the operation still decodes, it must
+/// be executed or rejected atomically.
 #[test]
-fn every_field_at_its_ends_is_carried_out_or_refused_whole() {
+fn extreme_field_values_are_handled_atomically() {
     let scene = scene();
     let (mut tried, mut refused) = (0_u32, 0_u32);
     for (who, op) in examples(&scene) {

@@ -1,4 +1,4 @@
-//! A chain on which one operation of every kind could be carried out right now.
+//! Test fixture: a ledger state in which one operation of every kind is valid.
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{
@@ -11,7 +11,7 @@ use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind
 use mesh30k_ledger::features::market::{EnergySource, ListingKind, ListingTerms, Safety};
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::features::staking::StakeRole;
-use mesh30k_ledger::features::topology::AnchorHeads;
+use mesh30k_ledger::features::topology::SectorDigests;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::*;
@@ -25,39 +25,39 @@ use mesh30k_ledger::types::{
 pub const HOUR_MS: u64 = 3_600_000;
 pub const SALT: Hash = Hash([7; 32]);
 
-/// Names of what stands there.
+/// The fixture's ledger state and the ids of the objects in it.
 pub struct Scene {
     pub world: World,
-    /// Open, nothing claimed.
+    /// An open escrow with no claims.
     pub task: EscrowId,
-    /// Part 0 claimed.
+    /// An escrow whose part 0 is claimed.
     pub claimed: EscrowId,
-    /// Part 0 disputed.
+    /// An escrow whose part 0 is disputed.
     pub disputed: EscrowId,
     pub panel: Vec<AccountId>,
     pub schedule: Hash,
-    /// Takes bids.
+    /// An auction in its commit phase.
     pub auction: Hash,
-    /// Opens bids; node 3 sealed 9,000 uFTNS and 5 ug.
+    /// An auction in its reveal phase. Node 3 has a sealed bid of 9,000 uFTNS and 5 ug.
     pub revealing: Hash,
-    /// Quota for sale by node 1.
+    /// Node 1's offer to sell quota.
     pub offer: Hash,
-    /// Quota that Alice borrowed.
+    /// The quota loan to Alice.
     pub lent: Hash,
     pub trade: Trade,
 }
 
-/// What node 1 sells, and what Alice ordered of it.
+/// The listings of node 1 and Alice's orders for them.
 pub struct Trade {
-    /// The data called atlas.
+    /// The listing for the data set "atlas".
     pub data: Hash,
-    /// Computing.
+    /// The listing for compute.
     pub compute: Hash,
-    /// Of the data, open.
+    /// An open order for the data.
     pub order: EscrowId,
-    /// Of the data, accepted and not rated.
+    /// An order for the data that is accepted but not rated.
     pub paid: EscrowId,
-    /// Of computing, two parts, open.
+    /// An open compute order with two parts.
     pub hired: EscrowId,
 }
 
@@ -98,8 +98,8 @@ pub fn scene() -> Scene {
         genesis.parameters.0.insert(parameter, HOUR_MS);
     }
     let mut world = mesh(World::of(genesis));
-    for (who, duty) in [(key(1), StakeRole::Host), (key(2), StakeRole::Validator), (bob(), StakeRole::Reviewer)] {
-        world.must(&who, Operation::Bond(Bond { duty, amount: Uftns(500_000) }));
+    for (who, role) in [(key(1), StakeRole::Host), (key(2), StakeRole::Validator), (bob(), StakeRole::Reviewer)] {
+        world.must(&who, Operation::Bond(Bond { role, amount: Uftns(500_000) }));
     }
     let revealing = auction(&world, 5_000);
     let (revealing, _) = world.must(&alice(), Operation::OpenAuction(revealing));
@@ -146,7 +146,8 @@ pub fn scene() -> Scene {
     Scene { world, task, claimed, disputed, panel, schedule, auction, revealing, offer, lent, trade }
 }
 
-/// Node 1 sells quota, lends some to Alice, and keeps some for luxury while there is a flood where she is.
+/// Sets up quota state. Node 1 offers quota for sale, lends some to Alice and reserves some for a luxury task. A flood
+/// is then declared in Alice's region.
 fn quotas(world: &mut World, relief: EscrowId) -> (Hash, Hash) {
     let offered = |units, periods| OfferQuota { capability: Capabilities::COMPUTE, units, price: Uftns(5), periods };
     let (offer, _) = world.must(&key(1), Operation::OfferQuota(offered(100, None)));
@@ -223,7 +224,7 @@ fn propose() -> Operation {
     Operation::Propose(Propose { title: "more".into(), kind: ProposalKind::Parameter(vec![change]) })
 }
 
-/// One of each kind that would be carried out, and who sends it.
+/// Returns one valid operation of each kind, with its sender.
 pub fn examples(scene: &Scene) -> Vec<(SecretKey, Operation)> {
     let world = &scene.world;
     let (to, now) = (id_of(&bob()), world.now());
@@ -252,8 +253,8 @@ pub fn examples(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (operator(), Operation::Thaw(thaw)),
         (alice(), Operation::Schedule(schedule(world))),
         (alice(), Operation::Unschedule(Unschedule { schedule: scene.schedule })),
-        (alice(), Operation::Bond(Bond { duty: StakeRole::Reviewer, amount: Uftns(9) })),
-        (bob(), Operation::Unbond(Unbond { duty: StakeRole::Reviewer, amount: Uftns(9) })),
+        (alice(), Operation::Bond(Bond { role: StakeRole::Reviewer, amount: Uftns(9) })),
+        (bob(), Operation::Unbond(Unbond { role: StakeRole::Reviewer, amount: Uftns(9) })),
         (bob(), prove(two_votes(world.context, 2, 7))),
         (bob(), prove(two_headers(world.context, 2, 7))),
     ];
@@ -317,10 +318,13 @@ fn market(scene: &Scene) -> Vec<(SecretKey, Operation)> {
     let parents = vec![ContentParent { content: Hash::of(b"paper"), royalty_ppm: 100_000 }];
     let fresh = content(b"fresh", owners, parents, 60);
     let paper = Hash::of(b"paper");
-    let heads = AnchorHeads { registry_root: paper, conflicts_head: Hash::ZERO };
+    let heads = SectorDigests { registry_root: paper, conflicts_head: Hash::ZERO };
     let period = world.now().0 / PERIOD_MS;
     vec![
-        (key(1), Operation::Anchor(Anchor { sector: SectorId(0), period, heads, away: [NodeId(2)].into() })),
+        (
+            key(1),
+            Operation::AttestSector(AttestSector { sector: SectorId(0), period, heads, away: [NodeId(2)].into() }),
+        ),
         (alice(), Operation::RegisterContent(fresh)),
         (alice(), Operation::BuyUse(BuyUse { content: paper, max_price: Uftns(50) })),
         (alice(), Operation::RateContent(RateContent { content: paper, stars: 5 })),
@@ -352,7 +356,8 @@ fn quota(scene: &Scene) -> Vec<(SecretKey, Operation)> {
     ]
 }
 
-/// Rejected: nonce and fee were taken, nothing else changed. Gives the name of the reason.
+/// Asserts that the operation is rejected and changes only the nonce and the fee. Returns the rejection in `Debug`
+/// form.
 pub fn refused(scene: &Scene, who: &SecretKey, op: Operation) -> String {
     let world = &scene.world;
     let before = &world.state;
@@ -366,7 +371,7 @@ pub fn refused(scene: &Scene, who: &SecretKey, op: Operation) -> String {
     format!("{rejection:?}")
 }
 
-/// Apart from the sender's nonce and fee, the proposer's share and the totals that follow, every record is as it was.
+/// Asserts that only the sender's nonce and balance, the proposer's share of the fee, and the ledger's totals changed.
 pub fn unchanged(
     before: &mesh30k_ledger::state::MemoryState,
     who: &SecretKey,

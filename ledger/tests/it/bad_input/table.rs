@@ -1,4 +1,4 @@
-//! The table: a kind, what is wrong, who sends it, the reason that must be told.
+//! Table of invalid operations. Each case lists the expected rejection, the sender and the operation.
 
 use super::scene::{HOUR_MS, SALT, Scene, auction, order, refused, scene, schedule, terms, work};
 use crate::common::tasks::{receipt, report};
@@ -22,7 +22,7 @@ pub fn check(cases: impl Fn(&Scene) -> Vec<Case>) {
     }
 }
 
-/// Two times out of the field's order: y = 2 belongs to no point of the curve.
+/// Returns an invalid public key: no point on the curve has y = 2.
 fn off_curve() -> PublicKey {
     let mut key = [0; 32];
     key[0] = 2;
@@ -30,7 +30,7 @@ fn off_curve() -> PublicKey {
 }
 
 #[test]
-fn money() {
+fn rejects_invalid_transfers() {
     check(|_| {
         let to = id_of(&bob());
         let pay = |amount, memo: &str| Operation::Transfer(Transfer { to, amount: Uftns(amount), memo: memo.into() });
@@ -41,11 +41,11 @@ fn money() {
         vec![
             ("ZeroAmount", alice(), pay(0, "")),
             ("Overdrawn", alice(), pay(u64::MAX, "")),
-            ("OutOfBounds { field: \"memo", alice(), pay(1, &"m".repeat(129))),
-            // The memo is looked at before the amount.
-            ("OutOfBounds { field: \"memo", alice(), pay(0, &"m".repeat(129))),
-            ("OutOfBounds { field: \"transfers", alice(), batch(&[])),
-            ("OutOfBounds { field: \"transfers", alice(), batch(&[1; 1_001])),
+            ("OutOfBounds { field: Memo", alice(), pay(1, &"m".repeat(129))),
+            // The memo is checked before the amount.
+            ("OutOfBounds { field: Memo", alice(), pay(0, &"m".repeat(129))),
+            ("OutOfBounds { field: Transfers", alice(), batch(&[])),
+            ("OutOfBounds { field: Transfers", alice(), batch(&[1; 1_001])),
             ("ZeroAmount", alice(), batch(&[1, 0])),
             ("Overdrawn", alice(), batch(&[1, u64::MAX])),
         ]
@@ -53,7 +53,7 @@ fn money() {
 }
 
 #[test]
-fn schedules_and_bonds() {
+fn rejects_invalid_schedules_and_bonds() {
     check(|scene| {
         let change = |change: fn(&mut Schedule)| {
             let mut schedule = schedule(&scene.world);
@@ -61,24 +61,24 @@ fn schedules_and_bonds() {
             Operation::Schedule(schedule)
         };
         let unschedule = |schedule| Operation::Unschedule(Unschedule { schedule });
-        let bond = |amount| Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns(amount) });
-        let unbond = |duty, amount| Operation::Unbond(Unbond { duty, amount: Uftns(amount) });
+        let bond = |amount| Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(amount) });
+        let unbond = |role, amount| Operation::Unbond(Unbond { role, amount: Uftns(amount) });
         let context = scene.world.context;
         let same = |shown| match shown {
             Equivocation::Votes { first, .. } => Equivocation::Votes { first, second: first },
             Equivocation::Headers { first, .. } => Equivocation::Headers { first, second: first },
         };
         vec![
-            ("OutOfBounds { field: \"times", alice(), change(|s| s.times = 0)),
-            ("OutOfBounds { field: \"times", alice(), change(|s| s.times = u32::MAX)),
-            ("OutOfBounds { field: \"every_ms", alice(), change(|s| s.every_ms = 0)),
+            ("OutOfBounds { field: Payments", alice(), change(|s| s.times = 0)),
+            ("OutOfBounds { field: Payments", alice(), change(|s| s.times = u32::MAX)),
+            ("OutOfBounds { field: Interval", alice(), change(|s| s.every_ms = 0)),
             ("ZeroAmount", alice(), change(|s| s.amount = Uftns::ZERO)),
             ("SelfReference", alice(), change(|s| s.to = id_of(&alice()))),
             ("DeadlinePassed", alice(), change(|s| s.first_at = TimeMs(0))),
             ("DeadlineTooFar", alice(), change(|s| s.first_at = TimeMs(u64::MAX))),
             ("AmountOverflow", alice(), change(|s| s.amount = Uftns(u64::MAX))),
-            // Times before amount, amount before receiver, receiver before time.
-            ("OutOfBounds { field: \"times", alice(), change(|s| (s.times, s.amount) = (0, Uftns::ZERO))),
+            // Checks run in this order: repeat count, amount, recipient, start time.
+            ("OutOfBounds { field: Payments", alice(), change(|s| (s.times, s.amount) = (0, Uftns::ZERO))),
             ("ZeroAmount", alice(), change(|s| (s.amount, s.to) = (Uftns::ZERO, id_of(&alice())))),
             ("SelfReference", alice(), change(|s| (s.to, s.first_at) = (id_of(&alice()), TimeMs(0)))),
             ("Unknown", alice(), unschedule(Hash::ZERO)),
@@ -89,14 +89,14 @@ fn schedules_and_bonds() {
             ("BondTooSmall", bob(), unbond(StakeRole::Reviewer, 500_001)),
             ("BondTooSmall", bob(), unbond(StakeRole::Host, 1)),
             ("BondTooSmall", alice(), unbond(StakeRole::Reviewer, u64::MAX)),
-            ("BadEvidence(\"the votes say the same", bob(), prove(same(two_votes(context, 2, 7)))),
-            ("BadEvidence(\"the headers say the same", bob(), prove(same(two_headers(context, 2, 7)))),
+            ("BadEvidence(VotesIdentical", bob(), prove(same(two_votes(context, 2, 7)))),
+            ("BadEvidence(HeadersIdentical", bob(), prove(same(two_headers(context, 2, 7)))),
         ]
     });
 }
 
 #[test]
-fn tasks_and_claims() {
+fn rejects_invalid_escrows_and_claims() {
     check(|scene| {
         let open = |parts, amount, deadline| {
             Operation::EscrowOpen(EscrowOpen {
@@ -124,12 +124,12 @@ fn tasks_and_claims() {
         let declare = |escrow, purpose| Operation::DeclarePurpose(DeclarePurpose { escrow, purpose });
         let reclassify = |escrow, purpose| Operation::ReclassifyPurpose(ReclassifyPurpose { escrow, purpose });
         vec![
-            // What is needed is looked at first.
+            // The required capability is checked first.
             ("BadCapability", alice(), needing(0)),
             ("BadCapability", alice(), needing(6)),
             ("BadCapability", alice(), needing(u64::MAX)),
-            ("OutOfBounds { field: \"parts", alice(), open(0, 1, soon)),
-            ("OutOfBounds { field: \"parts", alice(), open(u32::MAX, 1, soon)),
+            ("OutOfBounds { field: Parts", alice(), open(0, 1, soon)),
+            ("OutOfBounds { field: Parts", alice(), open(u32::MAX, 1, soon)),
             ("ZeroAmount", alice(), open(1, 0, soon)),
             ("DeadlinePassed", alice(), open(1, 1, TimeMs(0))),
             ("DeadlineTooFar", alice(), open(1, 1, TimeMs(u64::MAX))),
@@ -141,25 +141,25 @@ fn tasks_and_claims() {
             ("UnknownEscrow", key(1), claim(Hash::ZERO)),
             ("NotOwner", alice(), claim(scene.task)),
             ("UnknownEscrow", alice(), dispute(Hash::ZERO, 0)),
-            ("Unknown {", alice(), dispute(scene.claimed, 1)),
-            ("Unknown {", alice(), dispute(scene.claimed, u32::MAX)),
+            ("Unknown(", alice(), dispute(scene.claimed, 1)),
+            ("Unknown(", alice(), dispute(scene.claimed, u32::MAX)),
             ("NotOpener", bob(), dispute(scene.claimed, 0)),
             ("AlreadyDone", alice(), dispute(scene.disputed, 0)),
-            ("Unknown {", key(2), rule(scene.task)),
+            ("Unknown(", key(2), rule(scene.task)),
             ("AlreadyDone", key(2), rule(scene.claimed)),
             ("NotDrawn", alice(), rule(scene.disputed)),
             ("UnknownEscrow", alice(), declare(Hash::ZERO, Purpose::Luxury)),
             ("NotOpener", bob(), declare(scene.task, Purpose::Luxury)),
             ("AlreadyDone", alice(), declare(scene.claimed, Purpose::Luxury)),
-            ("NotInOffice", alice(), reclassify(scene.claimed, Purpose::Luxury)),
-            ("Unknown {", key(2), reclassify(scene.task, Purpose::Luxury)),
+            ("MissingRole", alice(), reclassify(scene.claimed, Purpose::Luxury)),
+            ("Unknown(", key(2), reclassify(scene.task, Purpose::Luxury)),
             ("AlreadyDone", key(2), reclassify(scene.claimed, Purpose::DisasterResponse)),
         ]
     });
 }
 
 #[test]
-fn auctions() {
+fn rejects_invalid_auction_operations() {
     check(|scene| {
         let terms = |change: fn(&mut OpenAuction)| {
             let mut terms = auction(&scene.world, HOUR_MS);
@@ -176,21 +176,21 @@ fn auctions() {
             ("DeadlineTooFar", alice(), terms(|t| t.release_deadline = TimeMs(u64::MAX))),
             ("AmountOverflow", alice(), terms(|t| (t.max_price, t.reserve) = (Uftns(u64::MAX), Uftns(u64::MAX)))),
             ("ReserveShort", alice(), terms(|t| t.reserve = Uftns::ZERO)),
-            ("Unknown {", bob(), seal(Hash::ZERO)),
+            ("Unknown(", bob(), seal(Hash::ZERO)),
             ("SelfReference", alice(), seal(scene.auction)),
             ("DeadlinePassed", bob(), seal(scene.revealing)),
-            ("Unknown {", bob(), bid(Hash::ZERO, 1, SALT)),
+            ("Unknown(", bob(), bid(Hash::ZERO, 1, SALT)),
             ("ZeroAmount", key(3), bid(scene.revealing, 0, SALT)),
             ("TooEarly", key(3), bid(scene.auction, 9_000, SALT)),
-            ("OutOfBounds { field: \"price", key(3), bid(scene.revealing, u64::MAX, SALT)),
-            ("Unknown {", bob(), bid(scene.revealing, 9_000, SALT)),
-            ("ReceiptMismatch", key(3), bid(scene.revealing, 9_000, Hash::ZERO)),
+            ("OutOfBounds { field: Price", key(3), bid(scene.revealing, u64::MAX, SALT)),
+            ("Unknown(", bob(), bid(scene.revealing, 9_000, SALT)),
+            ("BidMismatch", key(3), bid(scene.revealing, 9_000, Hash::ZERO)),
         ]
     });
 }
 
 #[test]
-fn quotas() {
+fn rejects_invalid_quota_operations() {
     check(|scene| {
         let offer = |capability, units, periods| {
             let capability = Capabilities(capability);
@@ -202,23 +202,23 @@ fn quotas() {
         let reserve = |escrow, units| Operation::ReserveQuota(ReserveQuota { escrow, units });
         let draw = |escrow, units| Operation::DrawQuota(DrawQuota { escrow, units });
         vec![
-            // The capability is looked at before the units, these before the periods, the purse and what there is.
+            // Checks run in this order: capability, units, periods, balance, available quota.
             ("BadCapability", key(1), offer(0, 0, Some(0))),
             ("BadCapability", key(1), offer(u64::MAX, 1, None)),
-            ("OutOfBounds { field: \"units", key(1), offer(compute, 0, Some(0))),
-            ("OutOfBounds { field: \"periods", key(1), offer(compute, 1, Some(0))),
-            ("OutOfBounds { field: \"periods", key(1), offer(compute, 1, Some(u32::MAX))),
+            ("OutOfBounds { field: Units", key(1), offer(compute, 0, Some(0))),
+            ("OutOfBounds { field: LoanPeriods", key(1), offer(compute, 1, Some(0))),
+            ("OutOfBounds { field: LoanPeriods", key(1), offer(compute, 1, Some(u32::MAX))),
             ("Overdrawn", operator(), offer(compute, u64::MAX, None)),
             ("QuotaShort", key(1), offer(compute, u64::MAX, None)),
             ("QuotaShort", bob(), offer(compute, 1, None)),
-            // What is borrowed cannot be lent on.
+            // Borrowed quota cannot be lent to a third account.
             ("QuotaShort { needed: 1, free: 0", alice(), offer(compute, 1, Some(1))),
-            ("Unknown {", alice(), take(Hash::ZERO)),
+            ("Unknown(", alice(), take(Hash::ZERO)),
             ("SelfReference", key(1), take(scene.offer)),
             ("SelfReference", key(1), take(scene.lent)),
             ("AlreadyDone", bob(), take(scene.lent)),
             ("Overdrawn", operator(), take(scene.offer)),
-            ("Unknown {", key(1), withdraw(Hash::ZERO)),
+            ("Unknown(", key(1), withdraw(Hash::ZERO)),
             ("NotOwner", alice(), withdraw(scene.offer)),
             ("NotOwner", alice(), withdraw(scene.lent)),
             ("AlreadyDone", key(1), withdraw(scene.lent)),
@@ -226,7 +226,7 @@ fn quotas() {
             ("NotOpener", bob(), reserve(scene.task, 1)),
             ("QuotaShort { needed: 51, free: 50", alice(), reserve(scene.task, 51)),
             ("QuotaShort", alice(), reserve(scene.task, u64::MAX)),
-            ("OutOfBounds { field: \"units", alice(), draw(Hash::ZERO, 0)),
+            ("OutOfBounds { field: Units", alice(), draw(Hash::ZERO, 0)),
             ("UnknownEscrow", alice(), draw(Hash::ZERO, 1)),
             ("NotOpener", bob(), draw(scene.claimed, 1)),
             ("NoEmergency", alice(), draw(scene.task, 1)),
@@ -235,7 +235,7 @@ fn quotas() {
 }
 
 #[test]
-fn listings() {
+fn rejects_invalid_listing_operations() {
     check(|scene| {
         let create = |kind, content: &[u8], change: fn(&mut ListingTerms)| {
             let mut terms = terms(&scene.world, content);
@@ -252,17 +252,17 @@ fn listings() {
         let plain = |t: &mut ListingTerms| t.energy = EnergySource::Grid;
         let listing = scene.trade.data;
         vec![
-            ("OutOfBounds { field: \"title", key(1), work(|t| t.title = String::new())),
-            ("OutOfBounds { field: \"title", key(1), work(|t| t.title = "t".repeat(81))),
-            ("OutOfBounds { field: \"about", key(1), work(|t| t.about = "a".repeat(1_025))),
+            ("OutOfBounds { field: Title", key(1), work(|t| t.title = String::new())),
+            ("OutOfBounds { field: Title", key(1), work(|t| t.title = "t".repeat(81))),
+            ("OutOfBounds { field: About", key(1), work(|t| t.about = "a".repeat(1_025))),
             ("ZeroAmount", key(1), work(|t| t.price = Uftns::ZERO)),
             ("DeadlinePassed", key(1), work(|t| t.until = TimeMs(0))),
             ("DeadlineTooFar", key(1), work(|t| t.until = TimeMs(u64::MAX))),
             ("BadCapability", key(1), work(|t| t.capability = None)),
             ("BadCapability", key(1), work(|t| t.capability = Some(Capabilities(6)))),
             ("BadCapability", key(1), data(b"atlas", |t| t.capability = Some(Capabilities(u64::MAX)))),
-            // What is said is looked at before who says it, the price before the time, the time before the capability.
-            ("OutOfBounds { field: \"title", alice(), work(|t| (t.title, t.price) = (String::new(), Uftns::ZERO))),
+            // Checks run in this order: text, price, deadline, capability, sender.
+            ("OutOfBounds { field: Title", alice(), work(|t| (t.title, t.price) = (String::new(), Uftns::ZERO))),
             ("ZeroAmount", alice(), work(|t| (t.price, t.until) = (Uftns::ZERO, TimeMs(0)))),
             ("DeadlinePassed", alice(), work(|t| (t.until, t.capability) = (TimeMs(0), None))),
             ("NodeMissing", alice(), work(same)),
@@ -270,25 +270,25 @@ fn listings() {
             ("UnknownAgent", key(1), agent(u64::MAX, same)),
             ("WrongHost", key(2), agent(1, same)),
             ("NotCapable", key(1), agent(1, |t| t.capability = Some(Capabilities::INFER))),
-            ("ListingMismatch { field: \"region", key(1), work(|t| t.region = Some(region("KE")))),
-            ("Unknown {", key(1), data(b"new", same)),
+            ("ListingMismatch(Region", key(1), work(|t| t.region = Some(region("KE")))),
+            ("Unknown(", key(1), data(b"new", same)),
             ("NotOwner", bob(), data(b"atlas", same)),
-            ("ListingMismatch { field: \"energy", bob(), data(b"paper", same)),
-            ("ListingMismatch { field: \"energy", bob(), data(b"paper", |t| t.energy = EnergySource::OnSite)),
+            ("ListingMismatch(Energy", bob(), data(b"paper", same)),
+            ("ListingMismatch(Energy", bob(), data(b"paper", |t| t.energy = EnergySource::OnSite)),
             ("NotOwner", alice(), data(b"paper", plain)),
-            ("Unknown {", key(1), alter(Hash::ZERO)),
+            ("Unknown(", key(1), alter(Hash::ZERO)),
             ("NotOwner", bob(), alter(listing)),
-            ("Unknown {", key(1), withdraw(Hash::ZERO)),
+            ("Unknown(", key(1), withdraw(Hash::ZERO)),
             ("NotOwner", bob(), withdraw(listing)),
-            ("NotInOffice", alice(), review(listing, Safety::Unsafe)),
-            ("Unknown {", key(2), review(Hash::ZERO, Safety::Unsafe)),
+            ("MissingRole", alice(), review(listing, Safety::Unsafe)),
+            ("Unknown(", key(2), review(Hash::ZERO, Safety::Unsafe)),
             ("AlreadyDone", key(2), review(listing, Safety::Unreviewed)),
         ]
     });
 }
 
 #[test]
-fn orders() {
+fn rejects_invalid_market_orders() {
     check(|scene| {
         let trade = &scene.trade;
         let place = |listing, work, change: fn(&mut PlaceOrder)| {
@@ -308,42 +308,42 @@ fn orders() {
             Operation::EscrowRelease(EscrowRelease { escrow, receipt })
         };
         vec![
-            ("OutOfBounds { field: \"parts", bob(), hire(0, 1)),
-            ("OutOfBounds { field: \"parts", bob(), hire(u32::MAX, 1)),
+            ("OutOfBounds { field: Parts", bob(), hire(0, 1)),
+            ("OutOfBounds { field: Parts", bob(), hire(u32::MAX, 1)),
             ("DeadlinePassed", bob(), place(trade.data, None, |o| o.release_deadline = TimeMs(0))),
             ("DeadlineTooFar", bob(), place(trade.data, None, |o| o.release_deadline = TimeMs(u64::MAX))),
-            // The parts are looked at before the time, the time before the listing, the listing before the price.
+            // Checks run in this order: parts, deadline, listing, price.
             ("DeadlinePassed", bob(), place(Hash::ZERO, None, |o| o.release_deadline = TimeMs(0))),
-            ("Unknown {", bob(), place(Hash::ZERO, None, |o| o.max_price = Uftns::ZERO)),
+            ("Unknown(", bob(), place(Hash::ZERO, None, |o| o.max_price = Uftns::ZERO)),
             ("SelfReference", key(1), place(trade.data, None, |o| o.max_price = Uftns::ZERO)),
-            ("OutOfBounds { field: \"price", bob(), place(trade.data, None, |o| o.max_price = Uftns(49))),
-            ("ListingMismatch { field: \"order", bob(), place(trade.data, Some(work()), |_| {})),
-            ("ListingMismatch { field: \"order", bob(), place(trade.compute, None, |_| {})),
+            ("OutOfBounds { field: Price", bob(), place(trade.data, None, |o| o.max_price = Uftns(49))),
+            ("ListingMismatch(TaskNotAllowed", bob(), place(trade.data, Some(work()), |_| {})),
+            ("ListingMismatch(TaskRequired", bob(), place(trade.compute, None, |_| {})),
             ("AmountOverflow", bob(), hire(1, u64::MAX)),
             ("AmountOverflow", bob(), hire(4_096, u64::MAX / 4_095)),
             ("Overdrawn", bob(), hire(1, u64::MAX - 50)),
-            ("Unknown {", key(1), claim(Hash::ZERO)),
-            ("Unknown {", key(1), claim(scene.task)),
-            ("Unknown {", key(1), claim(trade.hired)),
+            ("Unknown(", key(1), claim(Hash::ZERO)),
+            ("Unknown(", key(1), claim(scene.task)),
+            ("Unknown(", key(1), claim(trade.hired)),
             ("NotOwner", alice(), claim(trade.order)),
             ("EscrowClosed", key(1), claim(trade.paid)),
-            ("Unknown {", alice(), accept(scene.task)),
-            ("Unknown {", alice(), accept(trade.hired)),
+            ("Unknown(", alice(), accept(scene.task)),
+            ("Unknown(", alice(), accept(trade.hired)),
             ("NotOpener", bob(), accept(trade.order)),
             ("EscrowClosed", alice(), accept(trade.paid)),
-            ("OutOfBounds { field: \"stars", alice(), rate(trade.paid, 0)),
-            ("OutOfBounds { field: \"stars", alice(), rate(trade.paid, u8::MAX)),
-            ("Unknown {", alice(), rate(scene.task, 5)),
+            ("OutOfBounds { field: Stars", alice(), rate(trade.paid, 0)),
+            ("OutOfBounds { field: Stars", alice(), rate(trade.paid, u8::MAX)),
+            ("Unknown(", alice(), rate(scene.task, 5)),
             ("NotOwner", bob(), rate(trade.paid, 5)),
-            ("Unknown { what: \"payment of order", alice(), rate(trade.order, 5)),
-            // Work is not paid out of an order of content.
-            ("ReceiptMismatch", alice(), release(trade.order)),
+            ("Unknown(OrderPayment", alice(), rate(trade.order, 5)),
+            // A task receipt cannot release the escrow of a content order.
+            ("WrongTask", alice(), release(trade.order)),
         ]
     });
 }
 
 #[test]
-fn keys() {
+fn rejects_invalid_key_rotations() {
     check(|_| {
         let keys = |n: u8| -> Vec<PublicKey> { (1..=n).map(|n| key(n).public()).collect() };
         let raw =
@@ -354,11 +354,11 @@ fn keys() {
         let none = off_curve();
         let same = vec![key(1).public(), key(1).public()];
         vec![
-            ("OutOfBounds { field: \"keys", alice(), raw(1, vec![])),
-            ("OutOfBounds { field: \"keys", alice(), policy(1, keys(17))),
-            ("OutOfBounds { field: \"threshold", alice(), policy(0, keys(2))),
-            ("OutOfBounds { field: \"threshold", alice(), policy(3, keys(2))),
-            ("OutOfBounds { field: \"threshold", alice(), policy(u8::MAX, keys(16))),
+            ("OutOfBounds { field: Keys", alice(), raw(1, vec![])),
+            ("OutOfBounds { field: Keys", alice(), policy(1, keys(17))),
+            ("OutOfBounds { field: Threshold", alice(), policy(0, keys(2))),
+            ("OutOfBounds { field: Threshold", alice(), policy(3, keys(2))),
+            ("OutOfBounds { field: Threshold", alice(), policy(u8::MAX, keys(16))),
             ("BadKey", alice(), policy(1, vec![none])),
             ("KeyOrder", alice(), raw(1, same)),
             ("AlreadyDone", alice(), policy(1, vec![alice().public()])),
@@ -375,7 +375,7 @@ fn keys() {
 }
 
 #[test]
-fn carbon_and_contributions() {
+fn rejects_invalid_carbon_and_contribution_operations() {
     check(|scene| {
         let now = scene.world.now();
         let report = |mg_per_kwh| Operation::ReportIntensity(ReportIntensity { region: region("DE"), mg_per_kwh });
@@ -401,53 +401,53 @@ fn carbon_and_contributions() {
         let earned =
             |evidence: &[u8]| Operation::AttestContribution(AttestContribution { evidence: Hash::of(evidence) });
         vec![
-            ("OutOfBounds { field: \"mg_per_kwh", key(1), report(u64::MAX)),
-            ("NotInOffice", alice(), report(1)),
-            // The figure is looked at before the office.
-            ("OutOfBounds { field: \"mg_per_kwh", alice(), report(u64::MAX)),
-            ("OutOfBounds { field: \"saving", alice(), claim(b"new", 5, 5)),
-            ("OutOfBounds { field: \"saving", alice(), claim(b"new", 0, u64::MAX)),
-            ("OutOfBounds { field: \"saving", alice(), claim(b"new", u64::MAX, 0)),
+            ("OutOfBounds { field: Intensity", key(1), report(u64::MAX)),
+            ("MissingRole", alice(), report(1)),
+            // The value is checked before the sender's role.
+            ("OutOfBounds { field: Intensity", alice(), report(u64::MAX)),
+            ("OutOfBounds { field: Saving", alice(), claim(b"new", 5, 5)),
+            ("OutOfBounds { field: Saving", alice(), claim(b"new", 0, u64::MAX)),
+            ("OutOfBounds { field: Saving", alice(), claim(b"new", u64::MAX, 0)),
             ("AlreadyDone", alice(), claim(b"saving", 9, 8)),
-            ("NotInOffice", alice(), attest(b"saving")),
-            ("Unknown {", key(2), attest(b"new")),
+            ("MissingRole", alice(), attest(b"saving")),
+            ("Unknown(", key(2), attest(b"new")),
             ("AlreadyDone", key(4), attest(b"credited")),
-            ("OutOfBounds { field: \"amount", alice(), give(id_of(&bob()), 0)),
+            ("OutOfBounds { field: Credits", alice(), give(id_of(&bob()), 0)),
             ("SelfReference", alice(), give(id_of(&alice()), 1)),
             ("CreditsShort", alice(), give(id_of(&bob()), u64::MAX)),
             ("CreditsShort", bob(), give(id_of(&alice()), 1)),
-            ("OutOfBounds { field: \"amount", alice(), retire(0)),
+            ("OutOfBounds { field: Credits", alice(), retire(0)),
             ("CreditsShort", alice(), retire(601)),
-            ("OutOfBounds { field: \"kind", key(1), signal("", None)),
-            ("OutOfBounds { field: \"kind", key(1), signal(&"k".repeat(65), None)),
+            ("OutOfBounds { field: EmergencyKind", key(1), signal("", None)),
+            ("OutOfBounds { field: EmergencyKind", key(1), signal(&"k".repeat(65), None)),
             ("DeadlinePassed", key(1), signal("flood", Some(now))),
             ("DeadlineTooFar", key(1), signal("flood", Some(TimeMs(u64::MAX)))),
-            ("NotInOffice", alice(), signal("flood", None)),
+            ("MissingRole", alice(), signal("flood", None)),
             ("AlreadyDone", alice(), declare(Declaration::Region(region("KE")))),
-            ("OutOfBounds { field: \"renewable share", key(1), declare(Declaration::RenewablePpm(1_000_001))),
-            ("OutOfBounds { field: \"renewable share", alice(), declare(Declaration::RenewablePpm(u32::MAX))),
+            ("OutOfBounds { field: RenewableShare", key(1), declare(Declaration::RenewablePpm(1_000_001))),
+            ("OutOfBounds { field: RenewableShare", alice(), declare(Declaration::RenewablePpm(u32::MAX))),
             ("NodeMissing", alice(), declare(Declaration::RenewablePpm(0))),
             ("AlreadyDone", key(2), declare(Declaration::RenewablePpm(500_000))),
-            // The office is looked at before whose it is, this before what is declared.
-            ("NotInOffice", operator(), confirm(&operator(), Declaration::Region(region("BD")))),
+            // Checks run in this order: the sender's role, self-attestation, the declared value.
+            ("MissingRole", operator(), confirm(&operator(), Declaration::Region(region("BD")))),
             ("SelfReference", key(1), confirm(&key(1), Declaration::RenewablePpm(1))),
-            ("Unknown {", key(2), confirm(&key(1), Declaration::RenewablePpm(700_001))),
-            ("Unknown {", key(2), confirm(&operator(), Declaration::Region(region("KE")))),
-            ("Unknown {", key(2), confirm(&bob(), Declaration::Region(region("KE")))),
+            ("Unknown(", key(2), confirm(&key(1), Declaration::RenewablePpm(700_001))),
+            ("Unknown(", key(2), confirm(&operator(), Declaration::Region(region("KE")))),
+            ("Unknown(", key(2), confirm(&bob(), Declaration::Region(region("KE")))),
             ("ZeroAmount", alice(), work(b"new", 0)),
             ("PaidByLedger(Hosting", alice(), seen(Contribution::Hosting, 1)),
             ("PaidByLedger(Validating", key(1), seen(Contribution::Validating, u64::MAX)),
-            // The amount is looked at before the kind.
+            // The amount is checked before the kind.
             ("ZeroAmount", alice(), seen(Contribution::Hosting, 0)),
             ("AlreadyDone", alice(), work(b"work", 1)),
-            ("NotInOffice", alice(), earned(b"work")),
-            ("Unknown {", key(2), earned(b"new")),
+            ("MissingRole", alice(), earned(b"work")),
+            ("Unknown(", key(2), earned(b"new")),
         ]
     });
 }
 
 #[test]
-fn governance_and_freezes() {
+fn rejects_invalid_proposals_votes_and_freezes() {
     check(|scene| {
         let now = scene.world.now();
         let propose = |title: &str, kind| Operation::Propose(Propose { title: title.into(), kind });
@@ -458,15 +458,15 @@ fn governance_and_freezes() {
         let thaw = |scope| Operation::Thaw(Thaw { scope, reason: "x".into() });
         let agent = |n| Scope::Agent(AgentId(n));
         vec![
-            ("OutOfBounds { field: \"title", bob(), propose("", none())),
-            ("OutOfBounds { field: \"title", bob(), propose(&"t".repeat(201), none())),
-            ("OutOfBounds { field: \"changes", bob(), propose("a", none())),
-            ("OutOfBounds { field: \"amount", bob(), propose("a", ProposalKind::CreditImport(import(0)))),
-            ("OutOfBounds { field: \"amount", bob(), propose("a", ProposalKind::CreditImport(import(u64::MAX)))),
+            ("OutOfBounds { field: Title", bob(), propose("", none())),
+            ("OutOfBounds { field: Title", bob(), propose(&"t".repeat(201), none())),
+            ("OutOfBounds { field: Changes", bob(), propose("a", none())),
+            ("OutOfBounds { field: Credits", bob(), propose("a", ProposalKind::CreditImport(import(0)))),
+            ("OutOfBounds { field: Credits", bob(), propose("a", ProposalKind::CreditImport(import(u64::MAX)))),
             ("BadKey", bob(), propose("a", ProposalKind::Seat(SeatChange { node: NodeId(1), key: Some(off_curve()) }))),
             ("UnknownProposal", bob(), vote(0)),
             ("UnknownProposal", bob(), vote(u64::MAX)),
-            ("OutOfBounds { field: \"reason", operator(), freeze(Scope::Global, "", now.plus_ms(1_000))),
+            ("OutOfBounds { field: Reason", operator(), freeze(Scope::Global, "", now.plus_ms(1_000))),
             ("DeadlinePassed", operator(), freeze(Scope::Global, "x", now)),
             ("DeadlineTooFar", operator(), freeze(Scope::Global, "x", TimeMs(u64::MAX))),
             ("NotEnoughOperators", alice(), freeze(Scope::Global, "x", now.plus_ms(1_000))),

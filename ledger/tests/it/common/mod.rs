@@ -1,4 +1,4 @@
-//! A small chain to test on: four validators, three people, one operator.
+//! Test ledger with four validators, two users (Alice and Bob) and one operator.
 #![allow(dead_code, unreachable_pub, reason = "each test uses its part")]
 
 pub mod tasks;
@@ -8,13 +8,13 @@ use std::sync::LazyLock;
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::{BlockError, Execution, execute};
-use mesh30k_ledger::features::governance::Office;
+use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration, SignedRegistration};
 use mesh30k_ledger::finality::{
     Certificate, Equivocation, Header, Phase, SignedHeader, SignedVote, Validator, ValidatorSet, Vote,
 };
 use mesh30k_ledger::finality_proof::FinalityProof;
-use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisOffice, GenesisPools};
+use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{SecretKey, Signature};
 use mesh30k_ledger::operation::{Operation, ProveEquivocation, RegisterHost};
@@ -83,17 +83,17 @@ pub fn genesis() -> Genesis {
         },
         pools: GenesisPools { carbon_pool: Uftns::ftns(10), access_fund: Uftns::ftns(10), treasury: Uftns::ZERO },
         supply_cap: Uftns::ftns(1_000_000),
-        offices: offices(),
+        roles: roles(),
     }
 }
 
-/// Nodes 1 to 3 report, 2 to 4 review, the operator guards.
-fn offices() -> Vec<GenesisOffice> {
-    let office = |office, key: &SecretKey| GenesisOffice { office, account: id_of(key) };
-    let mut offices: Vec<_> = (1..=3).map(|n| office(Office::Oracle, &key(n))).collect();
-    offices.extend((2..=4).map(|n| office(Office::Reviewer, &key(n))));
-    offices.push(office(Office::Guardian, &operator()));
-    offices
+/// Returns the genesis roles: nodes 1 to 3 are oracles, nodes 2 to 4 are reviewers, and the operator is a guardian.
+fn roles() -> Vec<GenesisRole> {
+    let role = |role, key: &SecretKey| GenesisRole { role, account: id_of(key) };
+    let mut roles: Vec<_> = (1..=3).map(|n| role(ElectedRole::Oracle, &key(n))).collect();
+    roles.extend((2..=4).map(|n| role(ElectedRole::Reviewer, &key(n))));
+    roles.push(role(ElectedRole::Guardian, &operator()));
+    roles
 }
 
 pub fn node_registration(n: u8) -> NodeRegistration {
@@ -110,11 +110,11 @@ fn transport_key(n: u8) -> SecretKey {
     SecretKey::from_seed(Hash::of(&[n, 1]).0)
 }
 
-/// The transport keys of all nodes by their public half.
+/// Maps each node's public transport key to its secret key.
 static TRANSPORT_KEYS: LazyLock<BTreeMap<Vec<u8>, SecretKey>> =
     LazyLock::new(|| (0..=u8::MAX).map(transport_key).map(|key| (key.public().0.to_vec(), key)).collect());
 
-/// Signs for the account what [`register`] left unsigned.
+/// Signs the proof of possession of the transport key, which [`register`] leaves unsigned.
 fn prove_possession(op: &mut Operation, context: &ChainContext, account: &AccountId) {
     if let Operation::RegisterHost(RegisterHost { node: Some(node), .. }) = op
         && let Some(key) = TRANSPORT_KEYS.get(&node.registration.transport_key)
@@ -201,7 +201,7 @@ impl World {
         Ok((block, execution))
     }
 
-    /// Carries out a block and keeps it.
+    /// Executes a block and commits its changes.
     pub fn run(&mut self, after_ms: u64, transactions: Vec<SignedTransaction>) -> (Block, Execution) {
         let (block, execution) = self.try_run(after_ms, transactions).unwrap();
         self.state.apply(execution.changes.clone());
@@ -209,20 +209,20 @@ impl World {
         (block, execution)
     }
 
-    /// Carries out one operation in a block of its own.
+    /// Executes one operation in its own block.
     pub fn one(&mut self, from: &SecretKey, op: Operation) -> Outcome {
         let signed = self.signed(from, op);
         self.run(10, vec![signed]).1.outcomes.remove(0)
     }
 
-    /// As [`Self::one`], with the fee paid by node `sponsor`'s account.
+    /// Like [`Self::one`], but the account of node `sponsor` pays the fee.
     pub fn sponsored(&mut self, from: &SecretKey, op: Operation, sponsor: u8) -> Outcome {
         let mut signed = Transaction { sponsor: Some(id_of(&key(sponsor))), ..self.tx(from, op) }.sign(&[from]);
         signed.add_sponsor_signature(&key(sponsor));
         self.run(10, vec![signed]).1.outcomes.remove(0)
     }
 
-    /// Carries it out, in a block of its own; gives the name of what it made, and what it did.
+    /// Executes one operation in its own block and asserts success. Returns the transaction id and the outcome.
     pub fn must(&mut self, from: &SecretKey, op: Operation) -> (Hash, Outcome) {
         let signed = self.signed(from, op);
         let id = signed.id();
@@ -243,12 +243,12 @@ impl World {
         query::tip(&self.state).unwrap().time
     }
 
-    /// Three of the four validators certify a block.
+    /// Returns a certificate signed by three of the four validators.
     pub fn certify(&self, block: &Block, execution: &Execution) -> Certificate {
         self.certify_by(&[1, 2, 3], block, execution)
     }
 
-    /// These nodes vote for a block, whether they are enough or not.
+    /// Returns a certificate signed by `nodes`, which need not form a quorum.
     pub fn certify_by(&self, nodes: &[u8], block: &Block, execution: &Execution) -> Certificate {
         let vote = |n: &u8| {
             Vote {
@@ -269,15 +269,15 @@ impl World {
         Certificate::assemble(&votes).unwrap()
     }
 
-    /// Three of the four validators certify a block, and there were no hand-overs.
+    /// Returns a finality proof signed by three of the four validators, with no validator-set changes.
     pub fn finality(&self, block: &Block, execution: &Execution) -> FinalityProof {
         let certificate = self.certify(block, execution);
         let (header, commitment) = (block.header, execution.commitment);
-        FinalityProof { header, commitment, certificate, handovers: Vec::new() }
+        FinalityProof { header, commitment, certificate, validator_set_changes: Vec::new() }
     }
 }
 
-/// A vote of the first epoch, as honest ones are but for the block.
+/// Returns an unsigned vote for epoch 0. The block id is the hash of `block`.
 pub fn vote(context: ChainContext, validator: u64, height: u64, block: &[u8]) -> Vote {
     Vote {
         phase: Phase::First,
@@ -293,7 +293,7 @@ pub fn vote(context: ChainContext, validator: u64, height: u64, block: &[u8]) ->
     }
 }
 
-/// A header of the first epoch and the third term, as honest ones are but for what it names.
+/// Returns an unsigned header for epoch 0 and Raft term 3. Different values of `block` give different headers.
 pub fn header(context: ChainContext, proposer: u64, height: u64, block: &[u8]) -> Header {
     Header {
         chain: context.chain,
@@ -319,13 +319,13 @@ pub fn prove(shown: Equivocation) -> Operation {
     Operation::ProveEquivocation(ProveEquivocation(Box::new(shown)))
 }
 
-/// Two votes of a validator at one height.
+/// Returns evidence of two conflicting votes by one validator at the same height.
 pub fn two_votes(context: ChainContext, validator: u8, height: u64) -> Equivocation {
     let signed = |block: &[u8]| vote(context, u64::from(validator), height, block).sign(&key(validator + 50));
     Equivocation::Votes { first: signed(b"one"), second: signed(b"other") }
 }
 
-/// Two headers of a validator at one height in one term.
+/// Returns evidence of two conflicting headers by one validator at the same height and term.
 pub fn two_headers(context: ChainContext, validator: u8, height: u64) -> Equivocation {
     let signed = |block: &[u8]| {
         signed_header(header(context, u64::from(validator), height, block), &context, &key(validator + 50))

@@ -1,16 +1,16 @@
-//! A mesh with agents, an escrow, receipts.
+//! Test helpers that register agents, open escrows and sign task receipts.
 
 use super::{World, agent_key, agents, alice, key, register};
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport, carbon_ug};
 use mesh30k_ledger::operation::{EscrowOpen, Operation};
 use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, NodeId, Uftns};
 
-/// What a part pays at most.
+/// The maximum payment for one part.
 pub const PART: Uftns = Uftns(10_000);
-/// What is held for carbon and premium of a part.
+/// The amount reserved per part for the carbon charge and the premium.
 pub const RESERVE: Uftns = Uftns(5_000);
 
-/// Node 1 hosts forty agents.
+/// Registers 40 agents on node 1.
 pub fn mesh(mut world: World) -> World {
     let signed = world.signed(&key(1), register(None, agents(0..40)));
     assert!(world.run(10, vec![signed]).1.outcomes[0].is_executed());
@@ -33,7 +33,7 @@ pub fn open(world: &mut World, parts: u32, deadline_ms: u64) -> EscrowId {
     escrow
 }
 
-/// 4.5 million fuel: 5 units.
+/// Returns a task report for 4.5 million fuel, which is billed as 5 units.
 pub fn report(part: u32) -> TaskReport {
     TaskReport {
         task: Hash::of(b"task"),

@@ -1,4 +1,5 @@
-//! The journal as hledger reads it, a program of others: it takes every entry, and finds the balances that the ledger has.
+//! Checks the exported journal with hledger, an independent tool. It must accept every entry and compute the ledger's
+//! balances.
 
 use mesh30k_ledger::records::Totals;
 use std::collections::BTreeMap;
@@ -7,10 +8,10 @@ use std::process::{Command, Stdio};
 
 use super::driver::Driver;
 
-/// Set to 1 where hledger cannot be had: then this is not tested, and whoever set it says so.
+/// Set this environment variable to 1 to skip these tests when hledger is not installed.
 const WITHOUT: &str = "MESH30K_WITHOUT_HLEDGER";
 
-/// What hledger prints about a journal; nothing where the machine has no hledger and it was agreed to do without.
+/// Runs hledger on a journal and returns its output. Returns `None` if hledger is missing and skipping is allowed.
 fn hledger(journal: &str, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("hledger");
     command.args(["-f", "-"]).args(arguments).env("LC_ALL", "C.UTF-8");
@@ -21,10 +22,10 @@ fn hledger(journal: &str, arguments: &[&str]) -> Option<String> {
             let agreed = std::env::var(WITHOUT).is_ok_and(|value| value == "1");
             assert!(
                 agreed,
-                "hledger is not installed, so nothing shows that others can read the journal; run .tools/setup.sh --tests \
-                 (or apt-get install hledger), or set {WITHOUT}=1 to do without this test"
+                "hledger is not installed, so the journal export cannot be checked; run .tools/setup.sh --tests \
+                 (or apt-get install hledger), or set {WITHOUT}=1 to skip this test"
             );
-            eprintln!("NOT TESTED: whether hledger reads the journal, for {WITHOUT}=1 and it is not installed");
+            eprintln!("NOT TESTED: the journal export, because hledger is not installed and {WITHOUT}=1");
             return None;
         }
         Err(error) => panic!("hledger cannot be started: {error}"),
@@ -35,7 +36,7 @@ fn hledger(journal: &str, arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8(output.stdout).unwrap())
 }
 
-/// `"assets:free:ftns1..","-12.500000 FTNS"` as a name and uFTNS.
+/// Parses a row such as `"assets:free:ftns1..","-12.500000 FTNS"` into the account name and the amount in uFTNS.
 fn row(line: &str) -> (&str, i128) {
     let (name, amount) = line.trim_matches('"').split_once("\",\"").unwrap();
     let number = amount.strip_suffix(" FTNS").unwrap_or(amount);
@@ -59,7 +60,7 @@ fn sums(totals: &Totals) -> [(&'static str, i128); 8] {
 }
 
 #[test]
-fn hledger_takes_the_journal_and_finds_the_ledgers_balances() {
+fn hledger_balances_match_ledger() {
     let mut driver = Driver::new(6);
     driver.keep_journal();
     driver.run(2_000, 2_000, |_| {});
@@ -82,12 +83,12 @@ fn hledger_takes_the_journal_and_finds_the_ledgers_balances() {
         *kinds.entry(kind).or_default() += sum;
     }
     let owned = [("assets:free", totals.balances.0), ("assets:staked", totals.stakes.0)];
-    assert_eq!(kinds, owned.map(|(kind, sum)| (kind, i128::from(sum))).into(), "and nobody is left out");
+    assert_eq!(kinds, owned.map(|(kind, sum)| (kind, i128::from(sum))).into(), "the totals cover every account");
 }
 
-/// hledger really looks: a journal with a uFTNS too many is refused.
+/// Checks that hledger validates its input: a journal that is off by 1 uFTNS is rejected.
 #[test]
-fn hledger_refuses_a_journal_that_does_not_balance() {
+fn hledger_rejects_unbalanced_journal() {
     let entry = |minted: &str| {
         format!("2027-01-15 opening  ; 1 ms\n    assets:free:a  1.000000 FTNS\n    equity:minted  -{minted} FTNS\n\n")
     };

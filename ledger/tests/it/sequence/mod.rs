@@ -1,5 +1,7 @@
-//! Long random histories over a thousand accounts and every kind of operation: conservation after every step, and an auditor that
-//! predicts every balance from what was sent. The same in full: `cargo run --release -p mesh30k-ledger --example sequence`.
+//! Model-based tests: long random runs over 1,000 accounts and every kind of operation.
+//!
+//! Conservation is checked after each step, and an auditor predicts every balance from the submitted transactions. For
+//! the full-length run, use `cargo run --release -p mesh30k-ledger --example sequence`.
 
 mod driver;
 mod hledger;
@@ -8,15 +10,15 @@ use self::driver::Driver;
 use std::collections::BTreeMap;
 
 #[test]
-fn a_fixed_history_conserves_and_is_predicted() {
+fn seeded_run_conserves_money_and_matches_auditor() {
     let mut driver = Driver::new(3);
     driver.run(25_000, 5_000, |_| {});
     let idle: Vec<_> = driver.figures().into_iter().filter(|(_, executed, _)| *executed == 0).collect();
-    assert!(idle.is_empty(), "kinds that were never carried out: {idle:?}");
+    assert!(idle.is_empty(), "kinds that were never executed: {idle:?}");
 }
 
 #[test]
-fn a_history_depends_on_its_seed_alone() {
+fn run_is_deterministic_for_seed() {
     let root = |seed| {
         let mut driver = Driver::new(seed);
         driver.run(300, 300, |_| {});
@@ -26,9 +28,10 @@ fn a_history_depends_on_its_seed_alone() {
     assert_ne!(root(2), root(3));
 }
 
-/// The journal read by its own grammar, without the code that wrote it: every entry balances, and the sums are the ledger's.
+/// Parses the journal independently of the code that wrote it. Every entry must balance, and the sums must match the
+/// ledger.
 #[test]
-fn the_journal_balances_and_says_what_the_ledger_says() {
+fn journal_balances_and_matches_ledger() {
     let mut driver = Driver::new(5);
     driver.keep_journal();
     driver.run(2_000, 2_000, |_| {});
@@ -57,9 +60,9 @@ fn the_journal_balances_and_says_what_the_ledger_says() {
 
 #[test]
 #[should_panic(expected = "audit")]
-fn a_balance_that_was_bent_is_noticed() {
+fn auditor_detects_balance_mismatch() {
     let mut driver = Driver::new(4);
     driver.run(50, 50, |_| {});
-    driver.bend();
+    driver.corrupt();
     driver.run(50, 50, |_| {});
 }

@@ -1,12 +1,12 @@
-//! What the node's work on conflicts needs of the agents that are hosted and led here.
+//! `ArrivalHandle` methods for conflict resolution. They apply to the agents that this node hosts or leads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh30k_api::harness::Fault;
-use mesh30k_core::conflict::{ReportKind, Suspicion};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId};
+use mesh30k_membership_core::conflict::{ReportKind, Suspicion};
 
 use super::ArrivalHandle;
 use crate::harness::Harness;
@@ -14,18 +14,19 @@ use crate::host::context_hash;
 use crate::refusal::EventError;
 
 impl ArrivalHandle {
-    /// Keeps a suspicion until it is taken to be reported; what finds no room is counted.
+    /// Queues a report of a suspected wrong answer. If the queue is full, the report is dropped and a counter is
+    /// incremented.
     pub fn suspect(&self, suspicion: Suspicion) {
         self.0.shared.suspect(suspicion);
     }
 
-    /// Those whose turn it is.
+    /// Dequeues suspected wrong answers of the given kind. Returns at most one report's worth per accused host.
     #[must_use]
     pub fn take_suspicions(&self, kind: ReportKind, host_of: impl Fn(AgentId) -> Option<NodeId>) -> Vec<Suspicion> {
         self.0.shared.outbox().take(kind, host_of)
     }
 
-    /// These agents are to have no part in events; gives those who had none until now.
+    /// Sets the quarantined agents, which are excluded from events. Returns the previous set.
     pub fn set_quarantined(&self, agents: &BTreeSet<AgentId>) -> Arc<BTreeSet<AgentId>> {
         let before = self.0.shared.quarantined.load_full();
         if *before != *agents {
@@ -35,16 +36,16 @@ impl ArrivalHandle {
         before
     }
 
-    /// The context that follows from the rules in force here.
+    /// Returns the context hash for this node's current rules.
     #[must_use]
     pub fn context_hash(&self, chain: &ChainContext) -> Hash {
         context_hash(chain, &self.0.shared.rules())
     }
 
-    /// Reads the context of hosted agents from the ledger again.
+    /// Reloads the event rules from the ledger, which updates the context hash of the hosted agents.
     ///
     /// # Errors
-    /// When the ledger can't be read.
+    /// Fails if the ledger cannot be read.
     pub fn reload_context(&self, agents: &[AgentId]) -> Result<(), EventError> {
         let harness = self.harness();
         for agent in agents.iter().filter(|agent| harness.has(**agent, Fault::WrongContext)) {

@@ -1,43 +1,47 @@
-//! How often a host wakes up around T.
+//! Timer coalescing around the target time T.
 
-/// Whoever wakes later than this shares its machine with many who wake then, too.
-const CROWDED_US: i64 = 1_000;
+/// Threshold for detecting CPU contention. A timer that fires later than this suggests that many processes are waking
+/// at once.
+const CONTENTION_US: i64 = 1_000;
 
-/// How a host wakes up around T. Alone on its machine it does for everybody who is due, a millisecond apart at least. Where it is woken late,
-/// many wake for each of their agents: then those who are due within two milliseconds go together, at the last of them.
+/// The host's wake-up policy around the target time.
+///
+/// Without CPU contention, the host wakes whenever an agent is due, but at most once per millisecond. After a late
+/// wake-up, it assumes contention and batches releases to wake less often. A batch spans at most 2 ms and is released
+/// when its last agent is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
-    /// Woken in time so far.
-    Alone,
-    /// Woken late once: so it stays until the end of the spell.
-    Crowded,
-    /// Nearly everybody was released.
+pub(super) enum WakePolicy {
+    /// All wake-ups so far were on time.
+    Uncontended,
+    /// A wake-up was late. The host does not return to `Uncontended` during this quiet period.
+    Contended,
+    /// Nearly all results have been released, so the remaining timers need less precision.
     Late,
 }
 
-impl Pace {
-    /// After a wake-up at `now_us` that was to be at `due_us`.
+impl WakePolicy {
+    /// Returns the policy after a wake-up that was scheduled for `due_us` and happened at `now_us`.
     pub(super) const fn woken(self, due_us: i64, now_us: i64) -> Self {
         match self {
-            Self::Alone if now_us.saturating_sub(due_us) > CROWDED_US => Self::Crowded,
+            Self::Uncontended if now_us.saturating_sub(due_us) > CONTENTION_US => Self::Contended,
             pace => pace,
         }
     }
 
-    /// Whoever falls due within this after the first is done together with it.
+    /// Returns the coalescing window. All timers due within this window share one wake-up.
     pub(super) const fn together_us(self) -> i64 {
         match self {
-            Self::Alone => 0,
-            Self::Crowded => 2_000,
+            Self::Uncontended => 0,
+            Self::Contended => 2_000,
             Self::Late => 10_000,
         }
     }
 
-    /// Wake-ups are at least so far apart.
+    /// Returns the minimum interval between wake-ups.
     pub(super) const fn apart_us(self) -> i64 {
         match self {
-            Self::Alone => 1_000,
-            Self::Crowded | Self::Late => self.together_us(),
+            Self::Uncontended => 1_000,
+            Self::Contended | Self::Late => self.together_us(),
         }
     }
 }
@@ -49,11 +53,14 @@ mod tests {
     const T: i64 = 1_000_000;
 
     #[test]
-    fn who_is_woken_late_wakes_less_often_until_the_spell_is_over() {
-        let alone = Pace::Alone.woken(T, T + CROWDED_US);
-        assert_eq!((alone, alone.together_us(), alone.apart_us()), (Pace::Alone, 0, 1_000));
-        let crowded = alone.woken(T, T + CROWDED_US + 1);
+    fn late_wakeup_reduces_wakeup_rate() {
+        let alone = WakePolicy::Uncontended.woken(T, T + CONTENTION_US);
+        assert_eq!((alone, alone.together_us(), alone.apart_us()), (WakePolicy::Uncontended, 0, 1_000));
+        let crowded = alone.woken(T, T + CONTENTION_US + 1);
         assert_eq!((crowded.together_us(), crowded.apart_us()), (2_000, 2_000));
-        assert_eq!((crowded.woken(T, T), Pace::Late.woken(T, T + 50_000)), (Pace::Crowded, Pace::Late));
+        assert_eq!(
+            (crowded.woken(T, T), WakePolicy::Late.woken(T, T + 50_000)),
+            (WakePolicy::Contended, WakePolicy::Late)
+        );
     }
 }

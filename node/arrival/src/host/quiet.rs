@@ -1,57 +1,60 @@
-//! The instants around T, in which a host releases and does nothing else.
+//! Quiet periods. Around the target time, a host does nothing but release agents' results.
 //!
-//! A hundred processes on two cores wake on time when each only releases; when each also works for a millisecond, four in
-//! five come late. So everything else waits some milliseconds.
+//! On two cores, 100 processes all wake on time if they only release results. If each also does 1 ms of other work, 80
+//! % of them wake late. The host therefore defers all other work for a few milliseconds.
 
 use std::collections::BTreeSet;
 
-/// Quiet begins this long before T.
+/// A quiet period starts this long before the target time.
 const BEFORE_US: i64 = 3_000;
-/// And ends this long after it: by then nearly every agent's own clock has passed T.
+/// Releases are expected until this long after the target time. This covers the clock error of nearly every agent.
 const AFTER_US: i64 = 12_000;
-/// Then each node goes back to its work within this time at a moment of its own: the nodes of one machine would all do it at once, and
-/// take the processor from whoever still has to release.
+/// Maximum jitter before a node resumes normal work. Without jitter, all nodes on a machine would resume at once and
+/// delay any remaining releases.
 const RETURN_US: u64 = 80_000;
-/// Instants remembered; an event beyond them is released like any timer.
+/// Maximum number of target times tracked. Further events use ordinary timers, without a quiet period.
 const TARGETS_MAX: usize = 64;
 
-/// Knows when to be quiet. Times are the machine's clock, microseconds.
+/// Schedules quiet periods. Times are wall-clock microseconds.
 #[derive(Debug)]
-pub(super) struct Quiet {
+pub(super) struct QuietSchedule {
     targets: BTreeSet<i64>,
     rest_until_us: i64,
     return_us: i64,
 }
 
-/// A quiet spell.
+/// One quiet period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Spell {
-    /// When it was to begin.
+pub(super) struct QuietPeriod {
+    /// Scheduled start of the period.
     pub(super) due_us: i64,
-    /// Nearly everybody was released.
+    /// Time by which nearly all results have been released.
     pub(super) released_us: i64,
-    /// Everything else may go on.
+    /// Time at which other work resumes.
     pub(super) end_us: i64,
 }
 
-impl Quiet {
-    /// For a node that is `own` among those of its machine: the moments of neighbouring numbers lie far apart.
+impl QuietSchedule {
+    /// Creates the schedule for the node with id `own`. The id determines the jitter, and consecutive ids get very
+    /// different values.
     pub(super) fn new(own: u64) -> Self {
         let place = own.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
         let return_us = place.saturating_mul(RETURN_US) >> 32;
         Self { targets: BTreeSet::new(), rest_until_us: 0, return_us: i64::try_from(return_us).unwrap_or(0) }
     }
 
-    /// Something will be released at about `target_us`.
+    /// Schedules a quiet period around `target_us`.
     pub(super) fn expect(&mut self, target_us: i64) {
         if self.targets.len() < TARGETS_MAX {
             self.targets.insert(target_us);
         }
     }
 
-    /// The quiet spell that `now_us` lies in; none outside of one. Its end is final: as much time after it is for everything else,
-    /// however many events follow each other.
-    pub(super) fn enter(&mut self, now_us: i64) -> Option<Spell> {
+    /// Starts and returns the quiet period that is due at `now_us`, if any.
+    ///
+    /// A period is never extended. To prevent starvation, each period is followed by an equally long interval for other
+    /// work, even if more events are due.
+    pub(super) fn enter(&mut self, now_us: i64) -> Option<QuietPeriod> {
         while let Some(first) = self.targets.first().copied() {
             let released_us = first.saturating_add(AFTER_US);
             if released_us <= now_us || self.rest_until_us >= released_us {
@@ -65,12 +68,12 @@ impl Quiet {
             self.targets.pop_first();
             let end_us = released_us.saturating_add(self.return_us);
             self.rest_until_us = end_us.saturating_add(end_us.saturating_sub(now_us));
-            return Some(Spell { due_us, released_us, end_us });
+            return Some(QuietPeriod { due_us, released_us, end_us });
         }
         None
     }
 
-    /// When the next quiet spell begins.
+    /// Returns the start of the next quiet period.
     pub(super) fn next_us(&self) -> Option<i64> {
         self.targets.first().map(|first| first.saturating_sub(BEFORE_US).max(self.rest_until_us))
     }
@@ -83,8 +86,8 @@ mod tests {
     const T: i64 = 1_000_000;
 
     #[test]
-    fn quiet_surrounds_a_target_once() {
-        let mut quiet = Quiet::new(1);
+    fn target_gets_one_quiet_period() {
+        let mut quiet = QuietSchedule::new(1);
         quiet.expect(T);
         quiet.expect(T);
         assert_eq!(quiet.next_us(), Some(T - BEFORE_US));
@@ -96,29 +99,29 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_of_a_machine_go_back_to_work_one_after_the_other() {
-        let mut returns: Vec<i64> = (0..100).map(|own| Quiet::new(own).return_us).collect();
+    fn nodes_resume_at_staggered_times() {
+        let mut returns: Vec<i64> = (0..100).map(|own| QuietSchedule::new(own).return_us).collect();
         returns.sort_unstable();
         assert!(returns.windows(2).all(|pair| (300..2_500).contains(&(pair[1] - pair[0]))), "{returns:?}");
     }
 
     #[test]
-    fn a_target_long_past_is_no_reason() {
-        let mut quiet = Quiet::new(1);
+    fn past_target_starts_no_quiet_period() {
+        let mut quiet = QuietSchedule::new(1);
         quiet.expect(T);
         assert_eq!(quiet.enter(T + AFTER_US), None);
         assert_eq!(quiet.next_us(), None);
     }
 
     #[test]
-    fn a_flood_of_targets_leaves_half_the_time_for_the_rest() {
+    fn target_flood_leaves_half_time_for_work() {
         for own in 0..10 {
-            let mut quiet = Quiet::new(own);
+            let mut quiet = QuietSchedule::new(own);
             let (mut now_us, mut still_us, mut longest_us) = (T, 0, 0);
             while now_us < T + 3_000_000 {
                 quiet.expect(now_us + 5_000);
                 match quiet.enter(now_us) {
-                    Some(Spell { end_us, .. }) => {
+                    Some(QuietPeriod { end_us, .. }) => {
                         still_us += end_us - now_us;
                         longest_us = longest_us.max(end_us - now_us);
                         now_us = end_us;

@@ -1,23 +1,23 @@
-//! A cluster this node leads, or led until a moment ago.
+//! State of a cluster that this node leads or recently led.
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::{AgentLink, LeadMachine};
-use mesh30k_core::lead::Tenure;
-use mesh30k_core::time::TimeUs;
+use mesh30k_arrival_core::event::{AgentLink, LeadMachine};
 use mesh30k_ledger::types::NodeId;
+use mesh30k_membership_core::lead::Tenure;
+use mesh30k_types::time::TimeUs;
 
 use super::super::wire::Estimate;
 
 pub(in super::super) struct LedCluster {
     machine: LeadMachine,
-    /// When the machine wants to be polled, as long as nothing touched it; looking through its agents each time the thread
-    /// wakes costs more than most of what it wakes for.
+    /// Cached next wake-up time, cleared on mutable access to `machine`. Computing it requires a scan of all agents,
+    /// which costs more than handling a typical wake-up.
     wakeup: Option<Option<TimeUs>>,
     pub(super) tenure: Tenure,
-    /// Since when (machine's clock) the lease is not held; what was measured is kept for a while.
+    /// Time at which the lease was lost (wall clock). The measurements are kept for a while afterwards.
     pub(super) parked_us: Option<i64>,
-    /// Machine agents that are up, and those of them whose links are measured.
+    /// Number of live non-human agents. `warm` counts those whose latency has been measured.
     pub(super) agents: u32,
     pub(super) warm: u32,
 }
@@ -44,7 +44,7 @@ impl LedCluster {
         *self.wakeup.get_or_insert_with(|| self.machine.next_wakeup())
     }
 
-    /// How each measured agent of `agents` is seen from here, by host.
+    /// Returns the latency estimates of the measured agents in `agents`, grouped by host.
     pub(super) fn estimates(&self, now: TimeUs, agents: &[AgentLink]) -> BTreeMap<NodeId, Vec<Estimate>> {
         let hosts: BTreeMap<_, NodeId> = agents.iter().map(|link| (link.agent, link.host)).collect();
         let mut by_host: BTreeMap<NodeId, Vec<Estimate>> = BTreeMap::new();

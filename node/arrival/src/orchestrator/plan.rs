@@ -1,28 +1,29 @@
-//! Which T can be kept, by what the coordinators reported of their sectors.
+//! Event planning: computes the earliest feasible target time from the coordinators' lead-time reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_core::event::{
+use mesh30k_api::events::{CurvePoint, PlanAnswer};
+use mesh30k_arrival_core::event::{
     ClassSet, Event, HIT_GRID_MS, InvalidEvent, MAX_NAMED_AGENTS, ParentMachine, PlanError, PlanInputs, plan, sample,
 };
-use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, SectorId};
+use mesh30k_types::time::TimeUs;
 
 use super::super::context::Context;
 use super::super::refusal::{EventError, ppm};
 use super::super::topology::Selection;
 use super::super::view::Now;
-use super::{Orchestrator, PlanAsk};
-use mesh30k_api::events::{CurvePoint, PlanAnswer};
+use super::{Orchestrator, PlanParams};
 
-/// From a plan to the event's arrival at the orchestrator: reading, signing, submitting.
+/// Allowance for the time between planning and starting an event: reading the plan, signing and submitting.
 const PLAN_SLACK_US: i64 = 2_000;
-/// An event is refused when T is too near even for this share: it was held up on its way, or never planned.
+/// Admission threshold: an event's lead time must be sufficient for this fraction of the agents. An event below the
+/// threshold was submitted late or without a plan.
 const ADMITTED_PPM: u32 = 950_000;
 
 impl Orchestrator {
     /// Plans an event without starting it.
-    pub(super) fn plan(&self, context: &Context, ask: &PlanAsk) -> Result<PlanAnswer, EventError> {
+    pub(super) fn plan(&self, context: &Context, ask: &PlanParams) -> Result<PlanAnswer, EventError> {
         let now = context.clock.now().mesh;
         let selection = &ask.selection;
         let agents = agents_to_name(context, ask)?;
@@ -30,7 +31,7 @@ impl Orchestrator {
         let request = PlanInputs {
             target: ask.target,
             classes: class_set(context.topology.matching(&meant).map(|agent| agent.class)),
-            sure_ppm: ask.sure_ppm,
+            confidence_ppm: ask.confidence_ppm,
             strategy: ask.strategy,
             weight_milli: 0,
             slack_us: PLAN_SLACK_US,
@@ -68,16 +69,16 @@ impl Orchestrator {
                 let at = ask.target.unwrap_or(earliest);
                 Ok(answer(earliest, at, predicted_hit, false, needs_ms.saturating_mul(1_000)))
             }
-            Err(error @ PlanError::Nobody) => Err(error.into()),
+            Err(error @ PlanError::NoAgents) => Err(error.into()),
         }
     }
 
-    /// Whether T of an event leaves nearly everybody the lead time it needs.
+    /// Checks that the event's target time leaves enough lead time for nearly all selected agents.
     pub(super) fn check_lead_time(&self, context: &Context, event: &Event, now: &Now) -> Result<(), EventError> {
         let request = PlanInputs {
             target: Some(event.target),
             classes: class_set(context.topology.selected(event).map(|agent| agent.class)),
-            sure_ppm: ADMITTED_PPM,
+            confidence_ppm: ADMITTED_PPM,
             strategy: event.strategy,
             weight_milli: event.weight_milli,
             slack_us: 0,
@@ -91,13 +92,15 @@ impl Orchestrator {
     }
 }
 
-/// The classes that occur: nobody waits for a slow one of which no agent is meant.
+/// Collects the classes of the selected agents. Planning for only these classes avoids waiting for a slow class that is
+/// not involved.
 fn class_set(classes: impl Iterator<Item = AgentClass>) -> ClassSet {
     ClassSet::of(&Vec::from_iter(classes.collect::<BTreeSet<_>>()))
 }
 
-/// The agents an event has to name: those asked for by name or drawn; nobody when it means all that match.
-fn agents_to_name(context: &Context, ask: &PlanAsk) -> Result<Vec<AgentId>, EventError> {
+/// Returns the agent ids to list in the event, either as requested or as a random sample. The list is empty if the
+/// event targets all matching agents.
+fn agents_to_name(context: &Context, ask: &PlanParams) -> Result<Vec<AgentId>, EventError> {
     let selection = &ask.selection;
     context.topology.check_named(&selection.agents)?;
     let matching = || context.topology.matching(selection).map(|agent| agent.id);
@@ -114,7 +117,8 @@ fn agents_to_name(context: &Context, ask: &PlanAsk) -> Result<Vec<AgentId>, Even
     }
 }
 
-/// Those of a selection whose hosts are not known to be gone, and whom no breaker isolates.
+/// Returns the selected agents that are reachable. An agent is excluded if its host is known to be offline or a circuit
+/// breaker isolates its cluster.
 fn present<'a>(context: &'a Context, selection: &'a Selection) -> impl Iterator<Item = AgentId> + 'a {
     let now = context.clock.now().mesh;
     let mut gone: BTreeMap<(SectorId, NodeId), bool> = BTreeMap::new();

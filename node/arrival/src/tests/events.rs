@@ -1,17 +1,18 @@
 use std::time::Duration;
 
-use mesh30k_core::event::{ArrivalParams, ConflictKind, EventId, EventKind, Strategy};
-use mesh30k_core::heartbeat::AgentReport;
-use mesh30k_core::registry::AgentState;
-use mesh30k_core::time::TimeUs;
+use mesh30k_api::events::EventReport;
+use mesh30k_arrival_core::event::{ArrivalParams, EventId, EventKind, Strategy};
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::heartbeat::AgentReport;
+use mesh30k_types::time::TimeUs;
 
 use super::super::*;
 use super::fixture::{AGENTS, PER_NODE, Trio, signed};
 use super::until::until;
-use mesh30k_api::events::EventReport;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A plan leaves no room for a machine that stalls, and unlike a client these tests do not try again.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Extra lead time in case the test machine stalls. Plans include no such margin, and unlike a real client these tests
+/// do not retry.
 const STALL_US: i64 = 2_000_000;
 
 async fn run(trio: &Trio, kind: EventKind, strategy: Strategy, payload: &[u8]) -> (EventId, EventReport) {
@@ -22,7 +23,7 @@ async fn run(trio: &Trio, kind: EventKind, strategy: Strategy, payload: &[u8]) -
     let id = trio.nodes[0].start(event, Admission::InTime).await.unwrap();
     let before = trio.nodes[0].report(id).unwrap();
     assert_eq!((before.enrolled, before.state.as_str()), (AGENTS, "planned"), "denominators are fixed at dispatch");
-    let report = trio.nodes[0].wait_report(id, PATIENCE).await.unwrap();
+    let report = trio.nodes[0].wait_report(id, TIMEOUT).await.unwrap();
     assert_eq!(report.state, "complete");
     assert_eq!(report.enrolled, AGENTS);
     assert_eq!(report.ready + report.conflict + report.transit, AGENTS);
@@ -31,13 +32,13 @@ async fn run(trio: &Trio, kind: EventKind, strategy: Strategy, payload: &[u8]) -
     assert!(counted <= report.ready && (counted > 0 || report.ready == 0), "{report:?}");
     let target = TimeUs(report.at_us);
     let knows = |node: &ArrivalHandle| node.targets_after(target.minus_us(1)).first() == Some(&target);
-    assert!(trio.nodes.iter().all(knows), "everybody who has a part in it knows when it is");
+    assert!(trio.nodes.iter().all(knows), "every participating node knows the target time");
     assert_eq!(trio.nodes[0].newest_reports(1)[0].event, id);
     (id, report)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holds_arrive_together_throws_run_and_questions_are_answered() {
+async fn hold_throw_and_question_events_complete() {
     let trio = Trio::start();
     trio.warm().await;
 
@@ -59,28 +60,32 @@ async fn holds_arrive_together_throws_run_and_questions_are_answered() {
     assert_eq!(report.answers.iter().map(|(_, count)| count).sum::<u64>(), report.ready, "{report:?}");
     assert_eq!(report.answers[0].0, "A", "half of them are of class A");
     let (_, report) = run(&trio, EventKind::Ask, Strategy::Hold, b"context_hash").await;
-    assert_eq!(report.answers.len(), 1, "all act by the same rules: {:?}", report.answers);
-    let (_, report) = run(&trio, EventKind::Ask, Strategy::Hold, b"What is 2+2?").await;
-    assert_eq!((report.ready, report.quorum.as_str(), report.answers.len()), (0, "RESOLVE_CONFLICTS", 0), "{report:?}");
-    assert!(report.conflicts.iter().all(|conflict| conflict.kind == ConflictKind::CapabilityMismatch));
+    assert_eq!(report.answers.len(), 1, "context hashes differ: {:?}", report.answers);
+    for kind in [EventKind::Ask, EventKind::Gather] {
+        let event = signed(kind, Strategy::Hold, mesh30k_runtime::clock::wall_us() + STALL_US, b"What is 2+2?");
+        let id = event.event.id;
+        let refused = trio.nodes[0].start(event, Admission::Anyway).await;
+        assert!(matches!(refused, Err(EventError::Question(_))), "{refused:?}");
+        assert!(trio.nodes[0].report(id).is_none(), "nothing was sent");
+    }
 
     let measured: Vec<AgentReport> = trio.nodes[0].reports();
     assert!(measured.iter().any(|report| report.reliability_ppm != 900_000), "releases count: {measured:?}");
     assert_eq!(measured.len(), PER_NODE as usize);
     assert!(measured.iter().all(|report| report.impedance.processing_p50_us > 0), "own work is measured");
     let seen = measured.iter().filter(|report| report.impedance.one_way_p50_us > 0).count();
-    assert!(seen * 10 >= measured.len() * 9, "leads told {seen} of {}", measured.len());
+    assert!(seen * 10 >= measured.len() * 9, "{seen} of {} have estimates", measured.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vote_on_the_margin_moves_the_plan_and_a_dead_host_stays_in_the_denominator() {
+async fn margin_shifts_plan_and_dead_host_stays_enrolled() {
     let trio = Trio::start();
     trio.warm().await;
     let before = trio.plan("hold").await;
     trio.rules.lock().unwrap().params = ArrivalParams::from_ledger(990_000, 3_000);
-    // Asking makes each node read the rules; in a node a task does that at every final block.
+    // Planning makes each node reload the rules. In a real node, a task does this after every final block.
     for node in &trio.nodes {
-        let ask = PlanAsk::everybody(Strategy::Hold);
+        let ask = PlanParams::all_machines(Strategy::Hold);
         node.plan_for(ask).await.unwrap();
     }
     let mut after = before.clone();
@@ -92,37 +97,37 @@ async fn a_vote_on_the_margin_moves_the_plan_and_a_dead_host_stays_in_the_denomi
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let moved_us = after.needs_us - before.needs_us;
-    assert!((2_000_000..4_000_000).contains(&moved_us), "three seconds more hold move the plan by {moved_us} us");
+    assert!((2_000_000..4_000_000).contains(&moved_us), "a 3 s hold margin moved the plan by {moved_us} us");
     trio.rules.lock().unwrap().params = ArrivalParams::from_ledger(990_000, 0);
 
     trio.kill(3);
-    let drawn = PlanAsk { sample: Some((AGENTS as u32, 7)), ..PlanAsk::everybody(Strategy::Hold) };
+    let drawn = PlanParams { sample: Some((AGENTS as u32, 7)), ..PlanParams::all_machines(Strategy::Hold) };
     let drawn = trio.nodes[0].plan_for(drawn).await.unwrap().agents;
     assert!(drawn.len() == 2 * PER_NODE as usize && drawn.iter().all(|agent| agent.0 <= 2 * u64::from(PER_NODE)));
     let event = signed(EventKind::Cascade, Strategy::Hold, mesh30k_runtime::clock::wall_us() + 4_000_000, b"");
     let id = trio.nodes[0].start(event, Admission::Anyway).await.unwrap();
-    let report = trio.nodes[0].wait_report(id, PATIENCE).await.unwrap();
+    let report = trio.nodes[0].wait_report(id, TIMEOUT).await.unwrap();
     assert_eq!(report.enrolled, AGENTS);
-    // Node 3 hosts 20 of 60 and leads a cluster with 14 more on the other two.
+    // Node 3 hosts 20 of the 60 agents. It also leads a cluster that has 14 agents on the other two nodes.
     assert!(report.transit >= u64::from(PER_NODE), "{report:?}");
     assert!(report.ready > 0, "the others arrive: {report:?}");
     assert_ne!(report.quorum, "PROCEED");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_keeps_no_sector_watches_all_of_them_once_it_is_asked_to_plan() {
+async fn planning_subscribes_outsider_to_all_sectors() {
     let trio = Trio::start();
     trio.warm().await;
     let outsider = trio.outsider();
-    until("the outsider knows of a sector", PATIENCE, || outsider.warm_up().known_sectors > 0).await;
+    until("the outsider knows of a sector", TIMEOUT, || outsider.warm_up().known_sectors > 0).await;
     let before = outsider.warm_up();
-    assert_eq!((before.watched, before.sectors), (0, 0), "nobody asked it for anything");
-    let ask = PlanAsk::everybody(Strategy::Hold);
+    assert_eq!((before.watched, before.sectors), (0, 0), "no subscription before a request");
+    let ask = PlanParams::all_machines(Strategy::Hold);
     let plan = outsider.plan_for(ask).await.unwrap();
     assert!(plan.feasible && plan.enrolled == AGENTS, "the plan waits for the reports it needs: {plan:?}");
     let event = signed(EventKind::Cascade, Strategy::Hold, plan.at_us + STALL_US, b"");
     let id = outsider.start(event, Admission::InTime).await.unwrap();
-    let report = outsider.wait_report(id, PATIENCE).await.unwrap();
+    let report = outsider.wait_report(id, TIMEOUT).await.unwrap();
     assert!(report.state == "complete" && report.ready * 10 >= AGENTS * 9, "{report:?}");
     let after = outsider.warm_up();
     assert_eq!((after.watched, after.sectors), (2, 2));
@@ -131,11 +136,9 @@ async fn a_node_that_keeps_no_sector_watches_all_of_them_once_it_is_asked_to_pla
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frozen_agents_take_no_part_and_go_on_after_the_thaw() {
-    use mesh30k_core::freeze::{ActiveFreezes, Frozen};
+async fn frozen_agents_skip_events_until_thawed() {
     use mesh30k_ledger::types::{Hash, Height, Scope, TimeMs};
-
-    use mesh30k_core::freeze::FreezeView;
+    use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Frozen};
 
     let trio = Trio::start();
     trio.warm().await;
@@ -160,7 +163,7 @@ async fn frozen_agents_take_no_part_and_go_on_after_the_thaw() {
     trio.nodes.iter().for_each(|node| node.set_freezes(&one));
     let event = signed(EventKind::Cascade, Strategy::Hold, mesh30k_runtime::clock::wall_us() + 3_000_000, b"");
     let id = trio.nodes[1].start(event, Admission::Anyway).await.unwrap();
-    let report = trio.nodes[1].wait_report(id, PATIENCE).await.unwrap();
+    let report = trio.nodes[1].wait_report(id, TIMEOUT).await.unwrap();
     let frozen = trio.releases(id).iter().filter(|row| row.agent.0 % 3 == 0).count();
     assert_eq!(frozen, 0, "a frozen agent never releases");
     assert!(report.transit >= AGENTS / 3 && report.ready > AGENTS / 3, "{report:?}");

@@ -4,31 +4,32 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_core::event::{ArrivalParams, Event, EventKind, SignedEvent, Strategy};
-use mesh30k_core::figures::EventOutcome;
-use mesh30k_core::health::{HealthView, Mode};
-use mesh30k_core::hosted::{Replay, ReplayedEnvironment};
-use mesh30k_core::lead::{Fencing, Lease, LeaseError, LeaseTable, Tenure};
-use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::{Frame, MAX_BODY_BYTES};
+use mesh30k_api::events::PlanRequest;
+use mesh30k_api::harness::ReleaseRow;
+use mesh30k_arrival_core::event::{ArrivalParams, Event, EventKind, SignedEvent, Strategy};
+use mesh30k_emulator::{Replay, ReplayEmulator, ReplayedEnvironment};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::features::topology::{AgentRange, AgentRecord, ClusterRecord, NodeRecord, SectorRecord, Service};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, SectorId};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::health::{HealthView, Mode};
+use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, Tenure};
+use mesh30k_membership_core::sli::EventOutcome;
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::{Roster, RosterNode, SharedRoster};
+use mesh30k_types::time::TimeUs;
+use mesh30k_types::wire::{Frame, MAX_BODY_BYTES};
 
 use super::super::wire::Message;
 use super::super::*;
 use super::until::holds_within;
-use mesh30k_api::events::PlanRequest;
-use mesh30k_api::harness::ReleaseRow;
 
 pub(super) const NODES: u64 = 3;
-/// A node that hosts nobody and votes nowhere.
+/// A node that hosts no agents and is not a voter of any sector.
 const OUTSIDER: u64 = NODES + 1;
 pub(super) const PER_NODE: u32 = 20;
 pub(super) const AGENTS: u64 = NODES * PER_NODE as u64;
@@ -46,7 +47,7 @@ pub(super) fn host_key(node: u64) -> SecretKey {
     SecretKey::from_seed([u8::try_from(node).unwrap(); 32])
 }
 
-/// Agents of the three clusters sit on all three nodes, so that every lead has foreign hosts.
+/// Spreads each of the three clusters over all three nodes, so that every cluster lead has remote hosts.
 pub(super) fn cluster_of(agent: u64) -> ClusterId {
     match agent % 3 {
         0 => ClusterId { sector: SectorId(0), index: 0 },
@@ -55,7 +56,7 @@ pub(super) fn cluster_of(agent: u64) -> ClusterId {
     }
 }
 
-/// Leads: 0-0 by node 2, 0-1 by node 3, 1-0 by node 1. Coordinators: sector 0 by node 1, sector 1 by node 2.
+/// A static mesh view. Nodes 2, 3 and 1 lead clusters 0-0, 0-1 and 1-0. Nodes 1 and 2 coordinate sectors 0 and 1.
 pub(super) struct FixedView(LeaseTable, Peers, Arc<HealthView>);
 
 impl FixedView {
@@ -68,7 +69,7 @@ impl FixedView {
                 deputy: None,
                 from: TimeUs(0),
                 until: TimeUs::MAX,
-                fencing: Fencing::new(1, index),
+                fencing: FencingToken::new(1, index),
             };
             table.follow(lease).unwrap();
         }
@@ -180,7 +181,7 @@ impl Link for DirectLink {
     }
 }
 
-/// The three nodes.
+/// A test mesh of three nodes.
 pub(super) struct Trio {
     pub(super) nodes: Vec<ArrivalHandle>,
     pub(super) rules: Arc<Mutex<Rules>>,
@@ -233,7 +234,7 @@ impl Trio {
         trio
     }
 
-    /// One more node, which hosts nobody and votes nowhere.
+    /// Starts a fourth node that hosts no agents and is not a voter of any sector.
     pub(super) fn outsider(&self) -> ArrivalHandle {
         self.start_node(OUTSIDER, Metrics::new().unwrap())
     }
@@ -249,7 +250,7 @@ impl Trio {
             link: Box::new(DirectLink { me, peers: self.peers.clone(), sent_down: self.sent_down.clone() }),
             clock: ArrivalClock::new(|wall_us| Now { wall_us, mesh: TimeUs(wall_us), corrected_us: 0 }),
             rules: Arc::new(move || Ok(read.lock().unwrap().clone())),
-            environment: Some(ReplayedEnvironment::new(5, replay())),
+            environment: Some(Arc::new(ReplayEmulator::new(ReplayedEnvironment::new(5, replay()), [0; 6]))),
             harness: Harness::enabled(),
             metrics,
         });
@@ -258,7 +259,7 @@ impl Trio {
         handle
     }
 
-    /// Until nearly every link is measured, as every node hears of it.
+    /// Waits until every node reports that nearly all links are measured.
     pub(super) async fn warm(&self) {
         if holds_within(Duration::from_secs(60), || self.nodes.iter().all(|node| node.warm_up().is_warm(980_000))).await
         {
@@ -273,36 +274,37 @@ impl Trio {
         self.nodes[0].plan(&request(strategy)).await.unwrap()
     }
 
-    /// Events that nodes sent each other, down the tree.
+    /// Returns the number of messages sent down the event tree between nodes.
     pub(super) fn sent_down(&self) -> u64 {
         self.sent_down.load(Ordering::Relaxed)
     }
 
-    /// The metrics of a node, as text.
+    /// Returns a node's metrics in text format.
     pub(super) fn metrics(&self, node: u64) -> String {
         self.metrics[usize::try_from(node).unwrap() - 1].encode(None).unwrap()
     }
 
-    /// True releases on all nodes, of each slot the first: on a busy machine a standby may act for an agent as well.
-    pub(super) fn releases(&self, event: mesh30k_core::event::EventId) -> Vec<ReleaseRow> {
+    /// Returns the earliest release for each enrolled agent, across all nodes. On a busy machine, an agent and its
+    /// standby may both release.
+    pub(super) fn releases(&self, event: mesh30k_arrival_core::event::EventId) -> Vec<ReleaseRow> {
         let mut rows: Vec<ReleaseRow> = self.nodes.iter().flat_map(|node| node.releases(event).unwrap()).collect();
         rows.sort_by_key(|row| (row.agent, row.error_us));
         rows.dedup_by_key(|row| row.agent);
         rows
     }
 
-    /// A node that dies: its thread ends and nothing reaches it.
+    /// Simulates a crash: stops the node's thread and disconnects it.
     pub(super) fn kill(&self, node: u64) {
         self.nodes[usize::try_from(node).unwrap() - 1].stop();
         self.peers.lock().unwrap().remove(&NodeId(node));
     }
 }
 
-/// The earliest instant for everybody but people.
+/// Builds a request for the earliest feasible time for all non-human agents.
 pub(super) fn request(strategy: &str) -> PlanRequest {
     PlanRequest {
         strategy: strategy.to_owned(),
-        sure_ppm: None,
+        confidence_ppm: None,
         at_us: None,
         in_us: None,
         at_best: false,

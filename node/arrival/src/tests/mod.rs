@@ -1,7 +1,7 @@
-//! Three nodes' arrival threads in one process, joined by a link that hands frames over at once.
+//! Tests that run the arrival threads of three nodes in one process, connected by an in-memory link without delay.
 
 mod events;
 mod fixture;
 mod refusals;
-#[path = "../../../src/mesh/tests/until.rs"]
+#[path = "../../../membership/src/mesh/tests/until.rs"]
 mod until;

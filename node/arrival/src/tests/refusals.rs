@@ -1,26 +1,27 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_core::event::{
+use mesh30k_api::councils::CouncilPlan;
+use mesh30k_api::events::PlanRequest;
+use mesh30k_arrival_core::event::{
     AgentAnswer, AggregatedAck, AnswerBody, DownMessage, Event, EventId, EventKind, HostReply, InvalidEvent,
     LeadTimeReport, MAX_NAMED_AGENTS, MAX_RUNS, Prepare, Probe, Session, SignedEvent, Strategy, Tally, UpMessage,
 };
-use mesh30k_core::health::Mode;
-use mesh30k_core::lead::{Fencing, Rank, Tenure};
-use mesh30k_core::time::TimeUs;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Scope, SectorId};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::health::Mode;
+use mesh30k_membership_core::lead::{Rank, Tenure};
 use mesh30k_runtime::clock::wall_us;
+use mesh30k_types::time::TimeUs;
 
-use super::super::wire::{Bundled, ClusterLeadTimes, Message, Sealer};
+use super::super::wire::{Bundled, ClusterLeadTimes, EnvelopeCodec, Message};
 use super::super::*;
 use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, operator, request, signed, unsigned};
 use super::until::holds_within;
-use mesh30k_api::councils::CouncilPlan;
-use mesh30k_api::events::PlanRequest;
 
-/// Starts bad events at node 1 and remembers how each should have been counted.
+/// Test fixture that starts invalid events on node 1 and tracks the expected refusal counters.
 struct Bench {
     trio: Trio,
     counted: Vec<&'static str>,
@@ -32,7 +33,7 @@ impl Bench {
         self.trio.nodes[0].start(event, Admission::Anyway).await.unwrap_err()
     }
 
-    /// Every refusal was counted under its own name, and nobody was sent anything.
+    /// Asserts that every refusal incremented its own counter and that no event was sent.
     fn settle(&self) {
         let counters = self.trio.nodes[0].counters();
         for name in &self.counted {
@@ -50,7 +51,7 @@ fn soon_event(at_us: i64) -> Event {
 }
 
 #[tokio::test]
-async fn each_bad_event_has_its_own_refusal() {
+async fn each_invalid_event_has_distinct_error() {
     let mut bench = Bench { trio: Trio::start(), counted: Vec::new() };
     let soon = wall_us() + 60_000_000;
     let cascade = |at_us| signed(EventKind::Cascade, Strategy::Hold, at_us, b"");
@@ -95,7 +96,7 @@ async fn each_bad_event_has_its_own_refusal() {
 }
 
 #[tokio::test]
-async fn named_agents_and_sessions_are_checked_before_anything_is_sent() {
+async fn named_agents_and_sessions_checked_before_sending() {
     let mut bench = Bench { trio: Trio::start(), counted: Vec::new() };
     let soon = wall_us() + 60_000_000;
     let sign = |event: Event| event.sign(&context(), &super::fixture::operator());
@@ -125,21 +126,21 @@ async fn named_agents_and_sessions_are_checked_before_anything_is_sent() {
     let refused = bench.trio.nodes[0].plan(&plan).await;
     assert!(matches!(refused, Err(EventError::UnknownAgents { first: AgentId(69), unknown: 1 })));
     let plan = PlanRequest { capabilities: vec!["fly".to_owned()], ..request("hold") };
-    assert!(matches!(bench.trio.nodes[0].plan(&plan).await, Err(EventError::Word { field: "capability", .. })));
+    assert!(matches!(bench.trio.nodes[0].plan(&plan).await, Err(EventError::UnknownValue { field: "capability", .. })));
     let plan = PlanRequest { capabilities: vec!["infer".to_owned()], ..request("hold") };
     assert!(matches!(bench.trio.nodes[0].plan(&plan).await, Err(EventError::EmptySet)));
     bench.settle();
 
     let good = by(session(soon), &helper);
     let id = bench.trio.nodes[0].start(good, Admission::Anyway).await.unwrap();
-    assert_eq!(bench.trio.nodes[0].report(id).unwrap().enrolled, AGENTS, "a session that lasts is a right");
+    assert_eq!(bench.trio.nodes[0].report(id).unwrap().enrolled, AGENTS, "a valid session is accepted");
 }
 
-/// An event, or its end, goes to two coordinators and from them to their leads.
+/// Number of network messages needed to deliver one event or cancellation to both coordinators and their cluster leads.
 const MESSAGES_OF_EVENT: u64 = 4;
 
 #[tokio::test]
-async fn an_id_is_started_once_and_so_are_only_so_many_events() {
+async fn duplicate_and_excess_events_are_refused() {
     let mut bench = Bench { trio: Trio::start(), counted: Vec::new() };
     let soon = wall_us() + 60_000_000;
     let twice = signed(EventKind::Cascade, Strategy::Hold, soon, b"twice");
@@ -151,20 +152,20 @@ async fn an_id_is_started_once_and_so_are_only_so_many_events() {
     for n in 1..MAX_RUNS {
         bench.trio.nodes[0].start(other(n), Admission::Anyway).await.unwrap();
     }
-    // Nodes send on threads of their own: what was started and called off has to be out first.
+    // Nodes send from their own threads, so wait until all prepare messages and the cancellation have been sent.
     let sent = MESSAGES_OF_EVENT * (MAX_RUNS as u64 + 1);
     while bench.trio.sent_down() < sent {
         tokio::task::yield_now().await;
     }
     let refused = bench.refusal(twice, "start_duplicate").await;
-    assert!(matches!(refused, EventError::Duplicate(known) if known == id), "called off, and still known");
+    assert!(matches!(refused, EventError::Duplicate(known) if known == id), "a cancelled id is still known");
     let refused = bench.refusal(other(MAX_RUNS), "start_too_many").await;
     assert!(matches!(refused, EventError::TooMany { under_way: MAX_RUNS, limit: MAX_RUNS }), "{refused:?}");
     assert_eq!(bench.trio.sent_down(), sent, "neither was sent");
 }
 
 #[tokio::test]
-async fn an_event_that_comes_too_late_is_refused_with_the_earliest_instant() {
+async fn insufficient_lead_error_reports_earliest_target() {
     let trio = Trio::start();
     trio.warm().await;
     let asked = wall_us() + 20_000;
@@ -179,34 +180,34 @@ async fn an_event_that_comes_too_late_is_refused_with_the_earliest_instant() {
     assert_eq!(trio.sent_down(), 0);
 }
 
-/// Delivers frames to node 1 as if they came from `from`, and returns the counter once they were judged.
+/// Delivers frames from `from` to node 1 and waits until they are processed. Returns the value of `counter`.
 async fn judged(trio: &Trio, from: u64, frames: &[Bytes], counter: &str) -> u64 {
     for frame in frames {
         trio.nodes[0].deliver(NodeId(from), wall_us(), frame.clone());
     }
-    // Inputs are taken in order: an answer to a later one means that the frames were judged.
-    let _ = trio.nodes[0].plan_for(PlanAsk::everybody(Strategy::Hold)).await;
+    // Inputs are processed in order, so the reply to a later request means that the frames were processed.
+    let _ = trio.nodes[0].plan_for(PlanParams::all_machines(Strategy::Hold)).await;
     trio.nodes[0].counters().get(counter).copied().unwrap_or(0)
 }
 
 fn sealed(context: ChainContext, node: u64, key: u64, at_us: i64, message: &Message) -> Bytes {
-    // The time keeps message ids of different frames apart.
+    // Derive the counter from the time so that different frames get different message ids.
     let counter = u32::try_from(at_us % 1_000_000_000).unwrap();
-    let mut sealer = Sealer::new(context, NodeId(node), host_key(key), counter);
-    sealer.seal(&Now { wall_us: at_us, mesh: TimeUs(at_us), corrected_us: 0 }, message).unwrap()
+    let mut envelope_codec = EnvelopeCodec::new(context, NodeId(node), host_key(key), counter);
+    envelope_codec.seal(&Now { wall_us: at_us, mesh: TimeUs(at_us), corrected_us: 0 }, message).unwrap()
 }
 
-/// The summary of a cluster in which nobody took part.
+/// Builds the summary of a cluster with no participating agents.
 fn nobody_released(event: EventId, from: Scope, sent_at: TimeUs) -> AggregatedAck {
     AggregatedAck { event, from, correction: false, sent_at, prepare_delay_us: 0, tally: Tally::default() }
 }
 
 #[tokio::test]
-async fn messages_without_the_right_to_be_sent_are_dropped_and_counted() {
+async fn unauthorised_messages_are_dropped_and_counted() {
     let trio = Trio::start();
     let now = wall_us();
     let led = cluster_of(3);
-    let tenure = Tenure { fencing: Fencing::new(1, 1), rank: Rank::Lead };
+    let tenure = Tenure { fencing: FencingToken::new(1, 1), rank: Rank::Lead };
     let item = |cluster, agent| Bundled::Probe {
         tenure,
         probe: Probe { cluster, seq: 1, work: false, agents: vec![AgentId(agent)] },
@@ -233,7 +234,7 @@ async fn messages_without_the_right_to_be_sent_are_dropped_and_counted() {
     let reply = Message::Reply { reply, said: Vec::new() };
     assert_eq!(judged(&trio, 2, &[sealed(context(), 2, 2, now + 3, &reply)], "not_host").await, 1);
     assert_eq!(judged(&trio, 2, &[sealed(context(), 2, 2, now + 10, &bundle)], "not_host").await, 2);
-    assert_eq!(judged(&trio, 2, &[], "foreign_agent").await, 3, "each item of a frame is judged");
+    assert_eq!(judged(&trio, 2, &[], "foreign_agent").await, 3, "each batched item is checked");
 
     let mut forged = signed(EventKind::Cascade, Strategy::Hold, now + 60_000_000, b"");
     forged.event.payload = b"x".to_vec();
@@ -244,7 +245,7 @@ async fn messages_without_the_right_to_be_sent_are_dropped_and_counted() {
     let to_lead = sealed(context(), 3, 3, now + 5, &down(Scope::Cluster(cluster_of(2))));
     assert_eq!(judged(&trio, 3, &[to_lead], "not_coordinator").await, 1);
 
-    let event = mesh30k_core::event::EventId::new(TimeUs(now), &[3; 32]);
+    let event = mesh30k_arrival_core::event::EventId::new(TimeUs(now), &[3; 32]);
     let from = Scope::Cluster(led);
     let aggregate = nobody_released(event, from, TimeUs(now));
     let up = |tenure| Message::Up {
@@ -262,7 +263,7 @@ async fn messages_without_the_right_to_be_sent_are_dropped_and_counted() {
     assert_eq!(
         judged(&trio, 2, &[sealed(context(), 2, 2, now + 9, &reports)], "not_lead").await,
         2,
-        "one is not its own"
+        "the sender leads only one of the two clusters"
     );
     let mut torn = sealed(context(), 2, 2, now + 8, &up(Some(tenure))).to_vec();
     let last = torn.len() - 1;
@@ -270,9 +271,9 @@ async fn messages_without_the_right_to_be_sent_are_dropped_and_counted() {
     assert_eq!(judged(&trio, 2, &[Bytes::from(torn)], "signature").await, 1);
 }
 
-/// Whatever children say that cannot be is refused, counted, and shown in the metrics of the lead that heard it.
+/// The cluster lead rejects impossible answers and counts them in its metrics.
 #[tokio::test]
-async fn children_that_answer_wrongly_are_counted_in_the_metrics() {
+async fn invalid_answers_are_counted_in_metrics() {
     let trio = Trio::start();
     trio.warm().await;
     // Cluster 0-0 is led by node 2; agents 3 and 6 are on node 1, agent 21 is on node 2 itself.
@@ -280,20 +281,22 @@ async fn children_that_answer_wrongly_are_counted_in_the_metrics() {
     let now = wall_us();
     let event = signed(EventKind::Cascade, Strategy::Hold, now + 20_000_000, b"");
     let id = trio.nodes[0].start(event, Admission::Anyway).await.unwrap();
-    let unknown = mesh30k_core::event::EventId::new(TimeUs(now), &[3; 32]);
-    let at = mesh30k_core::time::LocalTimeUs(now);
+    let unknown = mesh30k_arrival_core::event::EventId::new(TimeUs(now), &[3; 32]);
+    let at = mesh30k_types::time::LocalTimeUs(now);
     let released = |agent: u64, slot: u64, event| {
         let body = AnswerBody::Released { event, released: at, late: false };
         AgentAnswer { agent: AgentId(agent), slot: AgentId(slot), body }
     };
-    // To an event nobody has heard of; for an agent of another host; for another's slot; long before it was asked.
+    // Send four invalid answers. They are for an unknown event, from another host's agent, for another agent's work,
+    // and ahead of the prepare message.
     let answers = vec![released(3, 3, unknown), released(21, 21, id), released(3, 6, id), released(6, 6, id)];
     let reply = Message::Reply { reply: HostReply { cluster, host: NodeId(1), answers }, said: Vec::new() };
     let frame = sealed(context(), 1, 1, now, &reply);
     let wanted = ["lead_unknown\"} 1", "lead_foreign\"} 1", "lead_not_asked\"} 2"];
-    // The event has reached the lead once its coordinator, node 1, and it have answered something later.
+    // Each node handles its inputs in order. Wait for a reply from the coordinator (node 1) and then from the cluster
+    // lead. This ensures that the event has reached the cluster lead.
     for node in [0, 1] {
-        trio.nodes[node].plan_for(PlanAsk::everybody(Strategy::Hold)).await.unwrap();
+        trio.nodes[node].plan_for(PlanParams::all_machines(Strategy::Hold)).await.unwrap();
     }
     trio.nodes[1].deliver(NodeId(1), wall_us(), frame);
     let counted = || wanted.iter().all(|line| trio.metrics(2).contains(line));
@@ -306,7 +309,7 @@ async fn children_that_answer_wrongly_are_counted_in_the_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn councils_are_refused_from_the_severe_mode_on() {
+async fn severe_mode_refuses_councils() {
     let convene = async |mode| {
         let (trio, lead_us) = (Trio::in_mode(Some(mode)), 30_000_000);
         let plan =

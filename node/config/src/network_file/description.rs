@@ -1,4 +1,4 @@
-//! What operators say of their network.
+//! The signed contents of a network file.
 
 use std::collections::BTreeMap;
 
@@ -12,48 +12,48 @@ use serde::{Deserialize, Serialize};
 
 use super::error::NetworkFileError;
 
-/// Bootstrap addresses in one file.
+/// Maximum number of bootstrap addresses in a file.
 pub(super) const ADDRESSES_MAX: usize = 64;
-/// A clock that is so far behind the founders' is not told to wait.
+/// Clock skew tolerated when checking whether the network has started.
 const CLOCK_SKEW_MS: u64 = 60_000;
 
 /// The signed part of a network file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkDescription {
-    /// Counts the files of one network from 1, so that an old one can't be passed off as new.
+    /// Edition number, starting at 1. It prevents an old file from replacing a newer one.
     pub edition: u64,
-    /// Its operators are those who sign the file.
+    /// The chain's genesis. Its operators are the signers of this file.
     pub genesis: Genesis,
-    /// Who handed in the keys of the genesis' accounts.
+    /// Maps each founder's genesis account key to the founder's name.
     pub founders: BTreeMap<PublicKey, String>,
     pub bootstrap: Vec<BootstrapNode>,
-    /// None before there are blocks.
+    /// A trusted checkpoint, or `None` before the chain has blocks.
     pub checkpoint: Option<Checkpoint>,
-    /// The protocol version that a program must speak to follow the chain.
+    /// The protocol version that a node must support to follow the chain.
     pub protocol: u64,
-    /// From when on newcomers join.
+    /// Time from which nodes can join.
     pub starts: TimeMs,
-    /// When the operators give the network up.
+    /// Time at which the operators shut the network down.
     pub ends: Option<TimeMs>,
-    /// Where the file of the network after this one is.
+    /// URL of the network file for the successor network.
     pub successor: Option<String>,
-    /// Addresses of pages to look at, by what they are.
+    /// Maps the names of related web pages to their URLs.
     pub pages: BTreeMap<String, String>,
-    /// From when on this edition is too old to join by; local networks have no such time.
+    /// Expiry time of this edition. Nodes cannot join with an expired file. `None` for local networks.
     pub expires: Option<TimeMs>,
 }
 
-/// A node to meet first.
+/// A bootstrap node: an initial contact for new nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapNode {
-    /// Who runs it.
+    /// Name of the person who runs the node.
     pub name: String,
     /// Multiaddresses that end in `/p2p/PEER`.
     pub addresses: Vec<String>,
 }
 
 impl NetworkDescription {
-    /// The first edition of a network that is open from its genesis on, without end.
+    /// Creates the first edition of a network that starts at its genesis time and has no end date.
     #[must_use]
     pub fn of(genesis: Genesis, bootstrap: Vec<BootstrapNode>) -> Self {
         Self {
@@ -76,7 +76,8 @@ impl NetworkDescription {
     }
 
     pub(super) fn is_open(&self, now: TimeMs) -> Result<(), NetworkFileError> {
-        // First: nobody renews the last file of a network, and it still has to lead to the next.
+        // Check the network's end date before the file's expiry. An ended network's file eventually expires too, but
+        // only the `Ended` error names the successor.
         if let Some(at) = self.ends.filter(|at| now >= *at) {
             return Err(NetworkFileError::Ended { at, successor: self.successor.clone() });
         }

@@ -1,30 +1,34 @@
-//! Why a network file is refused.
+//! Errors from reading and verifying a network file.
 
 use std::path::PathBuf;
 
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{Hash, TimeMs};
 
-/// A network file that can't be used.
+/// An invalid or unusable network file.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says in its sentence what its fields are")]
+#[allow(missing_docs, reason = "each variant's error message explains its fields")]
 pub enum NetworkFileError {
-    #[error("the network file {path} can't be read")]
+    #[error("cannot read network file {path}")]
     Read {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("the network file has more than {limit} {what}, which no program takes")]
+    #[error("the network file exceeds the limit of {limit} {what}")]
     TooMany { what: &'static str, limit: usize },
-    #[error("this is no network file ({0}); fetch it again from the network's operators")]
+    #[error("this is not a valid network file ({0}); fetch it again from the network's operators")]
     Syntax(#[from] serde_json::Error),
-    #[error("the network file has format {found}, this program reads format {known}; install a newer mesh30k")]
+    #[error("the network file has format {found}, but this program reads format {known}; install a newer mesh30k")]
     Format { found: u64, known: u64 },
-    #[error("the network runs protocol version {needed}, this program speaks up to {spoken}; install a newer mesh30k")]
+    #[error(
+        "the network runs protocol version {needed}, but this program supports only up to {spoken}; install a \
+         newer mesh30k"
+    )]
     Protocol { needed: u64, spoken: u64 },
     #[error(
-        "the network file names genesis {} but holds {}: it was changed; fetch it again from the network's operators",
+        "the network file was modified: it declares genesis {} but contains {}; fetch it again from the \
+         network's operators",
         named.short(), found.short()
     )]
     GenesisHash { found: Hash, named: Hash },
@@ -33,28 +37,32 @@ pub enum NetworkFileError {
     )]
     Forged,
     #[error(
-        "the network file has {found} of the {threshold} signatures it needs; its operators add theirs with `mesh30k network sign`"
+        "the network file has {found} of the {threshold} signatures it needs; operators sign it with `mesh30k \
+         network sign`"
     )]
     TooFewSignatures { found: usize, threshold: u8 },
-    #[error("key {0} is not of an operator of this network; `mesh30k network show` lists those")]
+    #[error("key {0} is not an operator key of this network; `mesh30k network show` lists the operators")]
     NoOperator(PublicKey),
-    #[error("the network file expired at {at} and this machine says {now}; fetch a newer file, or set the clock")]
+    #[error(
+        "the network file expired at {at} (this machine's time is {now}); fetch a newer file, or correct the clock"
+    )]
     Expired { at: TimeMs, now: TimeMs },
-    #[error("the network starts at {at} and this machine says {now}; come back then, or set the clock")]
+    #[error("the network starts at {at} (this machine's time is {now}); try again then, or correct the clock")]
     NotStarted { at: TimeMs, now: TimeMs },
     #[error("the network ended at {at}; {}", what_next(successor.as_deref()))]
     Ended { at: TimeMs, successor: Option<String> },
     #[error(
-        "the network file is of another network (fingerprint {found}) than this node ({known}); choose another folder with --dir"
+        "the network file belongs to another network (fingerprint {found}) than this node ({known}); choose a \
+         different directory with --dir"
     )]
     Foreign { found: String, known: String },
-    #[error("the network file is edition {found}, and edition {known} is known here already; fetch a later one")]
+    #[error("the network file is edition {found}, but this node already has edition {known}; fetch a later edition")]
     Superseded { found: u64, known: u64 },
 }
 
 fn what_next(successor: Option<&str>) -> String {
     successor.map_or_else(
-        || "ask its operators whether another follows".to_owned(),
+        || "ask its operators whether there is a successor".to_owned(),
         |successor| format!("its successor is at {successor}"),
     )
 }

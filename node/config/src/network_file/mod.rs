@@ -1,7 +1,7 @@
-//! The network file: all a newcomer needs to know of a mesh, signed by its operators.
+//! The network file: everything that a node needs to join a mesh, signed by the network's operators.
 //!
-//! Signed is the object `network` as compact JSON with sorted keys, also those keys that this program does not know: later programs
-//! may say more, and nobody else can.
+//! Signatures cover the `network` object as compact JSON with sorted keys. Unknown keys are covered too. Later versions
+//! can therefore add fields, but an attacker cannot.
 
 mod description;
 mod error;
@@ -23,17 +23,17 @@ pub use error::NetworkFileError;
 
 use crate::schema::Value;
 
-/// Rises only with a change that older programs must not overlook.
+/// File format version. Increment it only for breaking changes.
 const FORMAT: u64 = 1;
 
-/// A network's description with the signatures it has so far. Nothing in it is to be believed before [`Self::verify`].
+/// A network description with its signatures. The contents are untrusted until [`Self::verify`] succeeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkFile {
     description: NetworkDescription,
     envelope: Envelope,
 }
 
-/// The file as it is written.
+/// The serialised form of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Envelope {
     format: u64,
@@ -42,29 +42,29 @@ struct Envelope {
     network: Json,
 }
 
-/// What all formats have in common.
+/// The format version alone. It is parsed first, because every version has this field.
 #[derive(Deserialize)]
 struct AnyFormat {
     format: u64,
 }
 
 impl NetworkFile {
-    /// Largest network file.
+    /// Maximum size of a network file.
     pub const BYTES_MAX: u64 = 16 << 20;
 
-    /// A file that nobody has signed yet.
+    /// Creates an unsigned file.
     ///
     /// # Errors
-    /// A description beyond its limits.
+    /// Fails if the description exceeds a limit.
     pub fn new(description: NetworkDescription) -> Result<Self, NetworkFileError> {
         let (genesis_hash, network) = (description.genesis.hash(), serde_json::to_value(description)?);
         Self::open(Envelope { format: FORMAT, genesis_hash, signatures: Vec::new(), network })
     }
 
-    /// Reads a file; does not verify it.
+    /// Reads a file without verifying it.
     ///
     /// # Errors
-    /// It can't be read, or as [`Self::parse`].
+    /// Fails if the file cannot be read, or as for [`Self::parse`].
     pub fn read(path: &Path) -> Result<Self, NetworkFileError> {
         let mut text = String::new();
         let read = File::open(path).and_then(|file| file.take(Self::BYTES_MAX + 1).read_to_string(&mut text));
@@ -72,13 +72,13 @@ impl NetworkFile {
         Self::parse(&text)
     }
 
-    /// Takes a file's text; does not verify it.
+    /// Parses a file's contents without verifying them.
     ///
     /// # Errors
-    /// Too large, no network file, of a later format, or at odds with itself.
+    /// Fails if the text is too large, malformed, in a newer format, or inconsistent with its genesis hash.
     pub fn parse(text: &str) -> Result<Self, NetworkFileError> {
         at_most("bytes", text.len(), Self::BYTES_MAX as usize)?;
-        // Windows puts a mark before text.
+        // Strip the byte order mark that Windows editors add.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         match serde_json::from_str(text)? {
             AnyFormat { format: FORMAT } => Self::open(serde_json::from_str(text)?),
@@ -99,7 +99,7 @@ impl NetworkFile {
         Ok(Self { description, envelope })
     }
 
-    /// The file's text, with the keys that this program does not know.
+    /// Serialises the file, preserving unknown keys.
     #[must_use]
     pub fn to_json(&self) -> String {
         format!("{:#}\n", serde_json::json!(self.envelope))
@@ -115,13 +115,14 @@ impl NetworkFile {
         &self.description.genesis
     }
 
-    /// Multiaddresses of nodes to meet first.
+    /// Returns the multiaddresses of the bootstrap nodes.
     #[must_use]
     pub fn bootstrap(&self) -> Vec<String> {
         self.description.addresses().cloned().collect()
     }
 
-    /// The settings of a node that a later edition may change: bootstrap addresses and checkpoint.
+    /// Returns the node settings taken from this file: end time, bootstrap addresses and trusted checkpoint. Later
+    /// editions may change them.
     #[must_use]
     pub fn settings(&self) -> Vec<(&'static str, Value)> {
         let checkpoint = self.description.checkpoint.map(|checkpoint| checkpoint.to_string()).unwrap_or_default();
@@ -133,16 +134,18 @@ impl NetworkFile {
         ]
     }
 
-    /// What people compare: 160 bits of the genesis hash, in groups. It is the same for all editions, and fixes who signs them.
+    /// Returns a fingerprint for people to compare: the first 160 bits of the genesis hash, in groups of hex digits.
+    ///
+    /// All editions have the same fingerprint. It also pins the signers, because the genesis lists the operators.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         self.envelope.genesis_hash.0.chunks(2).take(10).map(hex::encode).collect::<Vec<_>>().join(" ")
     }
 
-    /// Adds an operator's signature; those that don't hold are left out.
+    /// Adds an operator's signature and drops any invalid signatures.
     ///
     /// # Errors
-    /// The key is no operator's.
+    /// Fails if the key is not an operator key.
     pub fn sign(&mut self, secret: &SecretKey) -> Result<(), NetworkFileError> {
         let key = secret.public();
         if !self.genesis().operators.keys.contains(&key) {
@@ -154,13 +157,13 @@ impl NetworkFile {
         Ok(())
     }
 
-    /// The operators whose signatures hold.
+    /// Returns the operators with valid signatures.
     #[must_use]
     pub fn signers(&self) -> Vec<PublicKey> {
         self.valid_signatures().iter().map(|signed| signed.key).collect()
     }
 
-    /// Whether enough of its operators signed it, whatever the time.
+    /// Checks that enough operators signed the file, ignoring its validity period.
     ///
     /// # Errors
     /// [`NetworkFileError::Forged`] or [`NetworkFileError::TooFewSignatures`].
@@ -175,21 +178,23 @@ impl NetworkFile {
         }
     }
 
-    /// Whether a newcomer may join by it at `now`.
+    /// Checks that a node may join with this file at time `now`.
     ///
     /// # Errors
-    /// As [`Self::verify_signatures`]; ended, expired, not started, or of a later protocol.
+    /// As for [`Self::verify_signatures`]. Also fails if the network has ended or not started, the file has expired, or
+    /// the protocol version is too new.
     pub fn verify(&self, now: TimeMs) -> Result<(), NetworkFileError> {
         self.verify_signatures()?;
         self.description.is_open(now)
     }
 
-    /// Whether it may take the place of a file that is trusted: the same one, or a later edition by the same operators.
+    /// Checks that this file may replace the trusted file `known`. It must be identical, or a later edition signed by
+    /// the same operators.
     ///
     /// # Errors
-    /// [`NetworkFileError::Foreign`], as [`Self::verify_signatures`], or [`NetworkFileError::Superseded`].
-    pub fn may_succeed(&self, known: &Self) -> Result<(), NetworkFileError> {
-        // The genesis names the operators: under the same one, they are those known before.
+    /// [`NetworkFileError::Foreign`], [`NetworkFileError::Superseded`], or as for [`Self::verify_signatures`].
+    pub fn check_successor_of(&self, known: &Self) -> Result<(), NetworkFileError> {
+        // The genesis lists the operators, so the same genesis implies the same operators.
         if self.envelope.genesis_hash != known.envelope.genesis_hash {
             return Err(NetworkFileError::Foreign { found: self.fingerprint(), known: known.fingerprint() });
         }
@@ -205,7 +210,7 @@ impl NetworkFile {
         signing_hash(Domain::NetworkFile, &self.genesis().context(), self.envelope.network.to_string().as_bytes())
     }
 
-    /// At most one of each operator.
+    /// Returns the valid signatures, at most one per operator.
     fn valid_signatures(&self) -> Vec<KeyedSignature> {
         let (message, operators) = (self.signing_hash(), &self.genesis().operators.keys);
         let mut valid = self.envelope.signatures.clone();

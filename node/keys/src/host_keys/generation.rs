@@ -1,13 +1,13 @@
-//! One generation of a host's keys.
+//! One generation of a host's signing keys.
 
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::TimeMs;
 use zeroize::Zeroizing;
 
-/// Names the derivation of agent keys, so that no other use of a seed can collide with it.
+/// Domain separation context for deriving agent keys from the seed.
 const AGENT_KEY_CONTEXT: &str = "mesh30k agent key v1";
 
-/// A host's key and those of its agents, all from one seed, so that a host of 300 agents keeps one file.
+/// A host key and its agent keys. All derive from one seed, so a host with 300 agents needs only one key file.
 pub struct Generation {
     number: u32,
     made_at: TimeMs,
@@ -19,25 +19,27 @@ impl Generation {
         Self { number, made_at, seed }
     }
 
-    /// Counted from 1, which follows from the key of the node's account.
+    /// Returns the generation number, which increases with each key rotation. Generation 1 is derived from the node's
+    /// account key.
     #[must_use]
     pub const fn number(&self) -> u32 {
         self.number
     }
 
-    /// When its file was written, by the file system.
+    /// Returns the modification time of the key file.
     #[must_use]
     pub const fn made_at(&self) -> TimeMs {
         self.made_at
     }
 
-    /// Signs host batches and receipts.
+    /// Returns the host key, which signs heartbeat batches and receipts.
     #[must_use]
     pub fn host(&self) -> SecretKey {
         SecretKey::from_seed(*self.seed)
     }
 
-    /// Signs the receipts of this host's agent number `index`, in the order in which they were registered.
+    /// Returns the signing key of agent `index`, used for receipts. A host's agents are numbered in order of
+    /// registration.
     #[must_use]
     pub fn agent(&self, index: u32) -> SecretKey {
         let mut material = Zeroizing::new([0_u8; 36]);

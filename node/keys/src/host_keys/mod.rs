@@ -1,12 +1,13 @@
-//! The keys that a host signs with, for itself and for its agents: one generation after the other.
+//! Rotatable signing keys for a host and its agents.
 //!
-//! Which one counts is the ledger's word, key by key. So a node keeps them all, signs with whichever the ledger has, and nothing is lost
-//! wherever a change of keys stops: see `duties`, which brings it about.
+//! Each rotation creates a new set of keys, called a generation. The ledger records the current public key of the host
+//! and of each agent. The node keeps all generations and always signs with the key on the ledger. An interrupted
+//! rotation therefore loses nothing. A background job in the node performs the rotation.
 
+mod active_key;
 mod generation;
-mod in_force;
 mod store;
 
+pub use active_key::ActiveHostKey;
 pub use generation::Generation;
-pub use in_force::KeyInForce;
 pub use store::HostKeys;

@@ -1,4 +1,4 @@
-//! The files of a host's keys.
+//! On-disk storage of a host's key generations.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -14,22 +14,23 @@ use zeroize::Zeroizing;
 use super::Generation;
 use crate::identity::{ACCOUNT_KEY_FILE, IdentityError, create_seed, read_seed};
 
-/// Generations kept, at most: one a month for eighty years.
+/// Maximum number of generations, enough for monthly rotation over eighty years.
 const GENERATIONS_MAX: usize = 1_000;
 
-/// All generations of a host's keys. The second has the file `host-2.key`, and so on; none is ever changed or removed.
+/// All generations of a host's keys. Generation 2 is stored in `host-2.key`, and so on. Key files are never modified or
+/// removed.
 pub struct HostKeys {
     dir: PathBuf,
     first: Arc<Generation>,
-    /// Oldest first.
+    /// Generation 2 and all later generations, oldest first.
     later: RwLock<Vec<Arc<Generation>>>,
 }
 
 impl HostKeys {
-    /// Reads those in `dir`. The first has the seed of the node's account.
+    /// Loads the generations in `dir`. The first generation uses the node's account seed.
     ///
     /// # Errors
-    /// As [`Self::reload`].
+    /// Same as [`Self::reload`].
     pub(crate) fn open(dir: &Path, account_seed: &Zeroizing<[u8; 32]>) -> Result<Self, IdentityError> {
         let first = Generation::new(1, made_at(&dir.join(ACCOUNT_KEY_FILE))?, account_seed.clone());
         let keys = Self { dir: dir.to_owned(), first: Arc::new(first), later: RwLock::default() };
@@ -37,10 +38,10 @@ impl HostKeys {
         Ok(keys)
     }
 
-    /// Takes in what was made since, perhaps by another process.
+    /// Loads generations created since the last load, possibly by another process.
     ///
     /// # Errors
-    /// [`IdentityError`] when a file can't be read or is damaged, or there are too many.
+    /// Returns an [`IdentityError`] if a file is unreadable or damaged, or if there are too many files.
     pub fn reload(&self) -> Result<(), IdentityError> {
         let mut later = self.later.write().unwrap_or_else(PoisonError::into_inner);
         let known = later.last().map_or(1, |newest| newest.number());
@@ -51,34 +52,34 @@ impl HostKeys {
         Ok(())
     }
 
-    /// All of them, newest first.
+    /// Returns all generations, newest first.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Generation>> {
         let later = self.later.read().unwrap_or_else(PoisonError::into_inner);
         later.iter().rev().chain([&self.first]).map(Arc::clone).collect()
     }
 
-    /// The one that the ledger has, or is to have.
+    /// Returns the newest generation. It may not be registered on the ledger yet.
     #[must_use]
     pub fn newest(&self) -> Arc<Generation> {
         let later = self.later.read().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(later.last().unwrap_or(&self.first))
     }
 
-    /// The host's key with this public half, of whatever generation.
+    /// Returns the host key that matches `public`, from any generation.
     #[must_use]
     pub fn host(&self, public: &PublicKey) -> Option<SecretKey> {
         self.all().iter().map(|generation| generation.host()).find(|key| key.public() == *public)
     }
 
-    /// Makes the next generation, which is on the disk when this returns. By that alone nothing is signed with it.
+    /// Creates the next generation and writes it durably to disk. This does not activate it.
     ///
     /// # Errors
-    /// As [`Self::reload`], and when its file can't be written.
+    /// Same as [`Self::reload`]. Also fails if the file cannot be written.
     pub fn renew(&self) -> Result<Arc<Generation>, IdentityError> {
         self.reload()?;
         let path = self.path(self.newest().number().saturating_add(1));
-        // Half a file, if this process ends now, is one that nobody looks for.
+        // Write to a temporary name, so that a partial file left by a crash is ignored.
         let draft = path.with_extension(format!("key.{}", std::process::id()));
         let io = |source| IdentityError::Io { path: path.clone(), action: "creating", source };
         match fs::remove_file(&draft) {
@@ -86,11 +87,12 @@ impl HostKeys {
             _ => {}
         }
         create_seed(&draft)?;
-        // Made by root for a node that runs as somebody else, it must be the node's.
+        // Give the file the same owner as the account key. Otherwise a file created by root would be unreadable to the
+        // node's user.
         let owner = fs::metadata(self.dir.join(ACCOUNT_KEY_FILE)).map_err(io)?;
         chown(&draft, Some(owner.uid()), Some(owner.gid())).map_err(io)?;
         let linked = match fs::hard_link(&draft, &path) {
-            // Somebody else made it in this moment, and it is as good.
+            // Another process created this generation concurrently, so use its file.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
             linked => linked,
         };
@@ -104,7 +106,7 @@ impl HostKeys {
         self.dir.join(format!("host-{number}.key"))
     }
 
-    /// Of the files there are, rising.
+    /// Returns the generation numbers of the existing files, in ascending order.
     fn numbers(&self) -> Result<Vec<u32>, IdentityError> {
         let io = |source| IdentityError::Io { path: self.dir.clone(), action: "listing", source };
         let mut numbers = Vec::new();
@@ -121,7 +123,7 @@ impl HostKeys {
     }
 }
 
-/// When a file was written.
+/// Returns a file's modification time.
 fn made_at(path: &Path) -> Result<TimeMs, IdentityError> {
     let io = |source| IdentityError::Io { path: path.to_owned(), action: "reading", source };
     let written = fs::metadata(path).and_then(|data| data.modified()).map_err(io)?;
@@ -139,13 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn the_first_generation_is_that_of_the_account_and_later_ones_are_kept_beside_it() {
+    fn rotation_keeps_account_key_and_old_generations() {
         let dir = tempfile::tempdir().unwrap();
         let node = identity(dir.path());
         let keys = node.host_keys();
         let first = keys.newest();
         assert_eq!((first.number(), first.host().public()), (1, node.account().public()));
-        // As another process sees it, which was there before.
+        // `other` simulates a second process that loaded the keys before the rotation.
         let (other, second) = (identity(dir.path()), keys.renew().unwrap());
         assert_eq!(second.number(), 2);
         assert_ne!(first.host().public(), second.host().public());
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ended_while_it_made_one_leaves_nothing_in_the_way() {
+    fn partial_file_does_not_block_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let node = identity(dir.path());
         let draft = dir.path().join(format!("host-2.key.{}", std::process::id()));

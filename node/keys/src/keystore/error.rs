@@ -1,46 +1,49 @@
-//! What can go wrong with a key.
+//! Keystore errors.
 
 use std::path::PathBuf;
 
-/// A key that can't be made, found, read or unlocked.
+/// An error in creating, finding, reading or unlocking a key.
 #[derive(Debug, thiserror::Error)]
 pub enum KeystoreError {
-    /// The name can't be a file's name or would confuse people.
-    #[error("key name {name:?} is not allowed: use 1 to 64 of a-z, 0-9, '-' and '_', beginning with a letter or digit")]
+    /// The key name is not a safe, unambiguous file name.
+    #[error(
+        "invalid key name {name:?}: use 1 to 64 characters from a-z, 0-9, '-' and '_', starting with a letter or \
+         digit"
+    )]
     BadName { name: String },
-    /// A key of that name is there; it is never overwritten.
+    /// A key with this name already exists. Keys are never overwritten.
     #[error("there is already a key named {name} ({path}); choose another name")]
     Exists { name: String, path: PathBuf },
-    /// No key of that name, perhaps one nearly.
+    /// No key has this name.
     #[error("there is no key named {name} in {dir}{}", hint(nearest.as_deref()))]
     NotFound {
         name: String,
         dir: PathBuf,
-        /// The name most like it.
+        /// The most similar existing name, if any is close.
         nearest: Option<String>,
     },
-    /// The passphrase does not open the key.
+    /// The passphrase does not decrypt the key.
     #[error("wrong passphrase for key {name} ({path})")]
     WrongPassphrase { name: String, path: PathBuf },
-    /// The file is not a key file of this version, or was changed.
+    /// The file is corrupt or has an unsupported format version.
     #[error("key file {path} is damaged or not a mesh30k key ({reason}); restore it from a backup")]
     Damaged { path: PathBuf, reason: String },
-    /// Others may read or write the file.
+    /// Other users can read or write the file.
     #[error("key file {path} can be read by others (mode {mode:03o}); run: chmod 600 {path}")]
     Exposed { path: PathBuf, mode: u32 },
-    /// No passphrase, or an unusable one.
+    /// The passphrase is missing or invalid.
     #[error("passphrase: {reason}")]
     Passphrase { reason: String },
-    /// The operating system gave no randomness.
-    #[error("the operating system gave no random bytes for a new key: {reason}")]
+    /// The operating system's random number generator failed.
+    #[error("failed to get random bytes for a new key from the operating system: {reason}")]
     NoRandomness { reason: String },
-    /// The folder holds more files than a keystore has.
-    #[error("{dir} holds more than {limit} key files")]
+    /// The directory contains too many key files.
+    #[error("{dir} contains more than {limit} key files")]
     TooMany { dir: PathBuf, limit: usize },
-    /// Another process replaces a key just now.
-    #[error("another process is replacing a key in {dir}; wait until it is done and try again")]
+    /// Another process is rotating a key in this keystore.
+    #[error("another process is rotating a key in {dir}; wait for it to finish and try again")]
     Busy { dir: PathBuf },
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{action} {path} failed")]
     Io {
         action: &'static str,

@@ -1,4 +1,4 @@
-//! The content of one key file: sealing and opening, without touching the disk.
+//! The encrypted key file format. This module performs no I/O.
 
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
 use chacha20poly1305::{ChaCha20Poly1305, Key, Nonce};
@@ -14,16 +14,16 @@ use super::passphrase::Passphrase;
 
 const VERSION: u32 = 1;
 
-/// Why a file does not open.
+/// The reason why a key file could not be decrypted.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OpenError {
-    /// The passphrase is wrong (or the sealed part was changed: the cipher can't tell).
+    /// The passphrase is wrong or the authenticated data was modified. The cipher cannot distinguish the two.
     Wrong,
-    /// The file is not what it should be.
+    /// The file is malformed.
     Damaged(String),
 }
 
-/// A key file, as JSON; bytes are hexadecimal.
+/// The JSON content of a key file. Byte fields are hex-encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct KeyFile {
@@ -38,13 +38,14 @@ pub(super) struct KeyFile {
     /// Ed25519 public key.
     #[serde(with = "super::hex_field")]
     public: [u8; 32],
-    /// The account it signs for, where that began with another key.
+    /// The key's account. Set only if it cannot be derived from the key, as after a rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     account: Option<AccountId>,
 }
 
 impl KeyFile {
-    /// Seals a seed. `entropy` is fresh randomness: salt, then nonce. `account` is named where it does not follow from the key.
+    /// Encrypts a seed. `entropy` must be fresh random bytes: 16 for the salt, then 12 for the nonce. Pass `account` if
+    /// it cannot be derived from the key.
     pub(super) fn seal(
         seed: &[u8; 32],
         passphrase: &Passphrase,
@@ -70,7 +71,7 @@ impl KeyFile {
         Ok(file)
     }
 
-    /// Opens the seed.
+    /// Decrypts the seed.
     pub(super) fn open(&self, passphrase: &Passphrase) -> Result<Zeroizing<[u8; 32]>, OpenError> {
         self.check().map_err(OpenError::Damaged)?;
         let cipher = self.cipher(passphrase).map_err(OpenError::Damaged)?;
@@ -79,18 +80,18 @@ impl KeyFile {
         let opened = Zeroizing::new(opened);
         let mut seed = Zeroizing::new([0_u8; 32]);
         if opened.len() != seed.len() {
-            return Err(OpenError::Damaged(format!("the sealed part holds {} bytes, not 32", opened.len())));
+            return Err(OpenError::Damaged(format!("the decrypted seed has {} bytes, expected 32", opened.len())));
         }
         seed.copy_from_slice(&opened);
         if public_of(&seed) != self.public {
-            return Err(OpenError::Damaged("its public key is not that of its secret key".to_owned()));
+            return Err(OpenError::Damaged("its public key does not match its secret key".to_owned()));
         }
         Ok(seed)
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
         if self.version != VERSION {
-            return Err(format!("version {}; this program knows version {VERSION}", self.version));
+            return Err(format!("format version {}; this program supports version {VERSION}", self.version));
         }
         Ok(())
     }
@@ -99,12 +100,12 @@ impl KeyFile {
         self.public
     }
 
-    /// What a guess at its passphrase costs.
+    /// Returns the key derivation parameters.
     pub(super) fn kdf(&self) -> Kdf {
         self.kdf
     }
 
-    /// The account it signs for: the one it names, else the one that follows from the key.
+    /// Returns the key's account. If none is stored, derives it from the public key.
     pub(super) fn account(&self) -> AccountId {
         self.account.unwrap_or_else(|| KeyPolicy::single(PublicKey(self.public)).account())
     }
@@ -114,7 +115,7 @@ impl KeyFile {
         Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
     }
 
-    /// What the seal covers beside the seed: nobody can weaken the parameters or swap key or account unnoticed.
+    /// Returns the AEAD associated data. It makes any change to the KDF parameters, public key or account detectable.
     fn bound(&self) -> Vec<u8> {
         let mut bound = b"mesh30k key file".to_vec();
         for number in [self.version, self.kdf.memory_kib, self.kdf.passes, self.kdf.lanes] {

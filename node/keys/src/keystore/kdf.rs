@@ -1,44 +1,48 @@
-//! From a passphrase to a key of the cipher: Argon2id.
+//! Key derivation from a passphrase with Argon2id.
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// Most memory a key file may demand, KiB: a hostile file must not exhaust the machine.
+/// Maximum memory cost accepted from a key file, in KiB. This stops a malicious file from exhausting memory.
 const MAX_MEMORY_KIB: u32 = 1 << 20;
-/// Most passes a key file may demand.
+/// Maximum number of passes accepted from a key file.
 const MAX_PASSES: u32 = 64;
-/// Most lanes a key file may demand.
+/// Maximum parallelism (Argon2 lanes) accepted from a key file.
 const MAX_LANES: u32 = 16;
 
-/// Cost of one guess at a passphrase; recorded in each key file.
+/// Argon2id cost parameters, stored in each key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Kdf {
-    /// Memory, KiB.
+    /// Memory cost, in KiB.
     pub memory_kib: u32,
-    /// Passes over it.
+    /// Number of passes over the memory.
     pub passes: u32,
     pub lanes: u32,
 }
 
 impl Kdf {
-    /// For people's keys: OWASP's first recommendation for Argon2id (19 MiB, two passes, one lane).
+    /// Returns the parameters for user keys: OWASP's first recommendation for Argon2id (19 MiB, two passes, one lane).
     #[must_use]
     pub fn standard() -> Self {
         Self { memory_kib: 19_456, passes: 2, lanes: 1 }
     }
 
-    /// For keys of a local testnet, whose passphrase lies in a file beside them: a dozen keys must not cost seconds.
+    /// Returns weak, fast parameters for local testnet keys. Strong parameters would slow testnet startup and add no
+    /// security, because the passphrase is stored next to the keys.
     #[must_use]
     pub fn local_testnet() -> Self {
         Self { memory_kib: 64, passes: 1, lanes: 1 }
     }
 
-    /// Stretches a passphrase; the reason, if the parameters are out of bounds.
+    /// Derives the encryption key from a passphrase. Returns an error message if the parameters are out of range.
     pub(super) fn derive(self, passphrase: &[u8], salt: &[u8]) -> Result<Zeroizing<[u8; 32]>, String> {
         if self.memory_kib > MAX_MEMORY_KIB || self.passes > MAX_PASSES || self.lanes > MAX_LANES {
-            return Err(format!("it demands {} KiB, {} passes, {} lanes", self.memory_kib, self.passes, self.lanes));
+            return Err(format!(
+                "its KDF parameters are too high: {} KiB, {} passes, {} lanes",
+                self.memory_kib, self.passes, self.lanes
+            ));
         }
         let params = Params::new(self.memory_kib, self.passes, self.lanes, Some(32)).map_err(|e| e.to_string())?;
         let mut key = Zeroizing::new([0_u8; 32]);

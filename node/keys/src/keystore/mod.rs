@@ -1,6 +1,6 @@
-//! Named keys of people, encrypted at rest: one folder, one file a key.
+//! Keystore for named user and operator keys, encrypted at rest. It is a directory with one file per key.
 //!
-//! The unattended keys of a node are elsewhere (`identity.rs`). Here a passphrase is needed to sign, never to list.
+//! Signing requires the passphrase, but listing keys does not. A node's own unencrypted keys are in `identity.rs`.
 
 mod error;
 mod file;
@@ -18,7 +18,5 @@ pub use passphrase::{PASSPHRASE_VARIABLE, Passphrase};
 pub use rotation::RotationLock;
 pub use store::{KeyEntry, Keystore, Unlocked};
 
-#[cfg(test)]
-mod rotation_tests;
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,14 @@
-//! Names of keys.
+//! Validated key names.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::KeystoreError;
 
-/// Longest name, bytes.
+/// Maximum length of a key name, in bytes.
 const MAX_NAME_BYTES: usize = 64;
 
-/// A key's name: safe as a file name on any system, and readable in a message.
+/// A key name that is safe as a file name on any system and readable in messages.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyName(String);
 

@@ -1,4 +1,4 @@
-//! Where a passphrase comes from.
+//! Passphrases, read from a file or an environment variable.
 
 use std::fmt;
 use std::fs::File;
@@ -9,45 +9,47 @@ use zeroize::Zeroizing;
 
 use super::KeystoreError;
 
-/// Variable that holds a passphrase. The CLI asks at the terminal when neither it nor a file is given.
+/// Environment variable that contains the passphrase. If neither it nor a passphrase file is given, the CLI prompts on
+/// the terminal.
 pub const PASSPHRASE_VARIABLE: &str = "MESH30K_PASSPHRASE";
-/// Longest passphrase, bytes.
+/// Maximum length of a passphrase, in bytes.
 const MAX_BYTES: usize = 1_024;
 
-/// A passphrase, wiped from memory when dropped and never printed.
+/// A passphrase. It is zeroised on drop and never printed.
 pub struct Passphrase(Zeroizing<String>);
 
 impl Passphrase {
-    /// Takes a text over.
+    /// Creates a passphrase from a string.
     ///
     /// # Errors
-    /// [`KeystoreError::Passphrase`] when it is empty or longer than 1,024 bytes.
+    /// Returns [`KeystoreError::Passphrase`] if it is empty or longer than 1,024 bytes.
     pub fn new(text: impl Into<String>) -> Result<Self, KeystoreError> {
         let text = Zeroizing::new(text.into());
         match text.len() {
-            0 => refused("it is empty"),
+            0 => refused("must not be empty"),
             1..=MAX_BYTES => Ok(Self(text)),
-            _ => refused(format!("it is longer than {MAX_BYTES} bytes")),
+            _ => refused(format!("must not be longer than {MAX_BYTES} bytes")),
         }
     }
 
-    /// Reads the first line of a file.
+    /// Reads the passphrase from the first line of a file.
     ///
     /// # Errors
-    /// [`KeystoreError::Io`] or [`KeystoreError::Passphrase`].
+    /// Returns [`KeystoreError::Io`] or [`KeystoreError::Passphrase`].
     pub fn from_file(path: &Path) -> Result<Self, KeystoreError> {
         let io = |source| KeystoreError::Io { action: "reading passphrase file", path: path.to_owned(), source };
         let mut text = Zeroizing::new(String::with_capacity(2 * MAX_BYTES));
         let file = File::open(path).map_err(io)?;
         file.take(2 * MAX_BYTES as u64).read_to_string(&mut text).map_err(io)?;
-        // The mark that Windows puts before text is none of its letters.
+        // Strip the byte order mark that Windows editors add.
         Self::new(text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default())
     }
 
-    /// The first source that is there: the file, else the variable's value (the caller reads the environment).
+    /// Returns the passphrase from `file` if given, otherwise from `variable`, otherwise `None`. The caller reads the
+    /// environment variable.
     ///
     /// # Errors
-    /// As [`Self::from_file`]; none is no error.
+    /// Same as [`Self::from_file`].
     pub fn find(file: Option<&Path>, variable: Option<String>) -> Result<Option<Self>, KeystoreError> {
         match (file, variable) {
             (Some(path), _) => Self::from_file(path).map(Some),

@@ -1,11 +1,13 @@
-//! A new key for an account, in steps that lose nothing wherever they stop.
+//! Crash-safe rotation of an account key.
 //!
-//! 1. [`Keystore::next`] makes the key and has it on the disk before anybody hears of it.
-//! 2. The ledger is told, by the old key. From then on either key may be the one that counts.
-//! 3. [`Keystore::take_over`], once the ledger says so: the old file gets a second name, then the new file takes the first one.
+//! 1. [`Keystore::next`] creates the new key and writes it to disk before it is submitted to the ledger.
+//! 2. A transaction signed with the old key registers the new key on the ledger. Until it is final, either key may turn
+//!    out to be the valid one.
+//! 3. After the ledger confirms the change, [`Keystore::promote_next`] hard-links the old file to an archive name. It
+//!    then renames the new file to the original name.
 //!
-//! Each step can be repeated: a next key that is there is used, a second name that is there is kept. No file with a key is ever
-//! removed, and old keys stay for good: on another network their account may still be theirs.
+//! Every step is idempotent: an existing pending key is reused, and an existing archive link is kept. Key files are
+//! never removed, because an old key may still control its account on another network.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -19,24 +21,24 @@ use super::name::KeyName;
 use super::passphrase::Passphrase;
 use super::store::{KeyEntry, Keystore, Unlocked, random};
 
-/// How the files of next keys end; not as those of keys, so that none is taken for one.
+/// File suffix of pending keys. It differs from that of active keys, so the two cannot be confused.
 const NEXT_SUFFIX: &str = "next-key.json";
-/// Letters of a name that the name of its old key begins with; what follows makes it 64 at most.
-const OLD_NAME_LETTERS: usize = 51;
+/// Archived key names are truncated to this length. This leaves room for the suffix within the limit of 64 bytes.
+const ARCHIVE_NAME_CHARS: usize = 51;
 
-/// Held while a key is being replaced; another process waits no time for it.
+/// Exclusive lock held during a key rotation. Other processes fail immediately instead of waiting for it.
 #[derive(Debug)]
 pub struct RotationLock {
     _folder: File,
 }
 
 impl Keystore {
-    /// Lets nobody else replace keys of this keystore.
+    /// Acquires the keystore's exclusive rotation lock.
     ///
     /// # Errors
-    /// [`KeystoreError::Busy`] when somebody does, [`KeystoreError::Io`].
+    /// Returns [`KeystoreError::Busy`] if another process holds the lock, or [`KeystoreError::Io`].
     pub fn lock_rotation(&self) -> Result<RotationLock, KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "locking folder", path: self.dir().to_owned(), source };
+        let io = |source| KeystoreError::Io { action: "locking directory", path: self.dir().to_owned(), source };
         let folder = File::open(self.dir()).map_err(io)?;
         match folder.try_lock() {
             Ok(()) => Ok(RotationLock { _folder: folder }),
@@ -45,10 +47,10 @@ impl Keystore {
         }
     }
 
-    /// The key that is to replace `name` and has not yet, if one was made.
+    /// Returns the pending replacement key for `name`, if one exists.
     ///
     /// # Errors
-    /// [`KeystoreError::Damaged`], [`KeystoreError::Exposed`], [`KeystoreError::Io`].
+    /// Returns [`KeystoreError::Damaged`], [`KeystoreError::Exposed`] or [`KeystoreError::Io`].
     pub fn waiting(&self, name: &KeyName) -> Result<Option<KeyEntry>, KeystoreError> {
         let path = self.next_path(name);
         match self.read(name, &path) {
@@ -58,11 +60,11 @@ impl Keystore {
         }
     }
 
-    /// The key that is to replace `name`: the one that waits, or a new one, which is on the disk when this returns. It has the
-    /// passphrase of `name` and is for the same account.
+    /// Returns the pending replacement key for `name`, first creating it on disk if necessary. It has the same
+    /// passphrase and account as `name`.
     ///
     /// # Errors
-    /// As [`Keystore::unlock`] and [`Keystore::create`].
+    /// Same as [`Keystore::unlock`] and [`Keystore::create`].
     pub fn next(
         &self,
         _lock: &RotationLock,
@@ -83,17 +85,17 @@ impl Keystore {
         }
         let next = self.open(name, path.clone(), passphrase)?;
         if next.account() != old.account() {
-            let reason = format!("it is for account {}, not for {}", next.account(), old.account());
+            let reason = format!("it belongs to account {}, expected {}", next.account(), old.account());
             return Err(KeystoreError::Damaged { path, reason });
         }
         Ok(next)
     }
 
-    /// The next key takes over the name; the old one is found under the name that is returned.
+    /// Makes the pending key the active key for `name`. Returns the archive name of the old key.
     ///
     /// # Errors
-    /// [`KeystoreError::NotFound`] when no key waits, [`KeystoreError::Io`].
-    pub fn take_over(&self, _lock: &RotationLock, name: &KeyName) -> Result<KeyName, KeystoreError> {
+    /// Returns [`KeystoreError::NotFound`] if there is no pending key, or [`KeystoreError::Io`].
+    pub fn promote_next(&self, _lock: &RotationLock, name: &KeyName) -> Result<KeyName, KeystoreError> {
         let (path, next) = (self.path(name), self.next_path(name));
         self.read(name, &next)?;
         let old_name = old_name(name, &self.read(name, &path)?.public())?;
@@ -106,18 +108,18 @@ impl Keystore {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(io("naming", &old_path)(error)),
             _ => {}
         }
-        // The other name must last before the first one means another key.
+        // The archive link must be durable before the original name is overwritten.
         self.sync()?;
         fs::rename(&next, &path).map_err(io("renaming", &next))?;
         self.sync()?;
         Ok(old_name)
     }
 
-    /// Writes a file so that it is there whole or not at all.
+    /// Writes a key file atomically.
     fn write_whole(&self, name: &KeyName, path: &PathBuf, file: &KeyFile) -> Result<(), KeystoreError> {
         let mut salt = [0_u8; 8];
         random(&mut salt)?;
-        // Half a file, if this process ends now, is one that nobody looks for.
+        // Write to a temporary name, so that a partial file left by a crash is ignored.
         let draft = path.with_extension(format!("json.{}", hex::encode(salt)));
         self.write(name, &draft, file)?;
         let linked = fs::hard_link(&draft, path);
@@ -132,8 +134,11 @@ impl Keystore {
     }
 }
 
-/// What an old key is called: by the name it had and the beginning of its public half.
+/// Returns the archive name of a replaced key: its former name plus a prefix of its public key.
 fn old_name(name: &KeyName, public: &[u8; 32]) -> Result<KeyName, KeystoreError> {
-    let beginning: String = name.as_str().chars().take(OLD_NAME_LETTERS).collect();
+    let beginning: String = name.as_str().chars().take(ARCHIVE_NAME_CHARS).collect();
     format!("{beginning}-was-{}", hex::encode(&public[..4])).parse()
 }
+
+#[cfg(test)]
+mod tests;

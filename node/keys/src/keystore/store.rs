@@ -1,4 +1,4 @@
-//! The folder of key files.
+//! The keystore directory and its key files.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -15,26 +15,26 @@ use super::kdf::Kdf;
 use super::name::KeyName;
 use super::passphrase::Passphrase;
 
-/// Largest key file read, bytes (a real one has about 500).
+/// Maximum number of bytes read from a key file. A real file has about 500.
 const MAX_FILE_BYTES: u64 = 16 << 10;
-/// Keys listed from one folder.
+/// Maximum number of keys in one directory.
 const MAX_KEYS: usize = 10_000;
-/// How key files end.
+/// File suffix of key files.
 const SUFFIX: &str = "key.json";
 
-/// A key as it can be shown without a passphrase.
+/// The public information about a key, available without the passphrase.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyEntry {
     pub name: KeyName,
     /// Ed25519 public key.
     pub public: [u8; 32],
-    /// The account it signs for.
+    /// The account controlled by the key.
     pub account: AccountId,
-    /// Its file.
+    /// Path of the key file.
     pub path: PathBuf,
 }
 
-/// A key that was opened; the seed is wiped from memory when this is dropped.
+/// A decrypted key. The seed is zeroised on drop.
 pub struct Unlocked {
     name: KeyName,
     public: [u8; 32],
@@ -52,19 +52,19 @@ impl Unlocked {
         &self.name
     }
 
-    /// Ed25519 public key.
+    /// Returns the Ed25519 public key.
     #[must_use]
     pub fn public(&self) -> [u8; 32] {
         self.public
     }
 
-    /// The account it signs for.
+    /// Returns the account controlled by the key.
     #[must_use]
     pub fn account(&self) -> AccountId {
         self.account
     }
 
-    /// The secret seed, for the ledger's `SecretKey::from_seed`.
+    /// Returns the secret seed, for use with the ledger's `SecretKey::from_seed`.
     #[must_use]
     pub fn seed(&self) -> &[u8; 32] {
         &self.seed
@@ -77,29 +77,29 @@ impl fmt::Debug for Unlocked {
     }
 }
 
-/// A folder of encrypted keys.
+/// A directory of encrypted keys.
 #[derive(Debug, Clone)]
 pub struct Keystore {
     dir: PathBuf,
 }
 
 impl Keystore {
-    /// The keystore in a folder; the folder is made when the first key is.
+    /// Opens the keystore in `dir`. The directory is created when the first key is stored.
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
 
-    /// The folder.
+    /// Returns the keystore's directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Makes a new key from the operating system's randomness.
+    /// Generates a key with the operating system's random number generator and stores it.
     ///
     /// # Errors
-    /// [`KeystoreError::Exists`], [`KeystoreError::NoRandomness`], [`KeystoreError::Io`].
+    /// Returns [`KeystoreError::Exists`], [`KeystoreError::NoRandomness`] or [`KeystoreError::Io`].
     pub fn create(&self, name: &KeyName, passphrase: &Passphrase, kdf: Kdf) -> Result<Unlocked, KeystoreError> {
         let mut seed = Zeroizing::new([0_u8; 32]);
         random(&mut seed[..])?;
@@ -109,7 +109,7 @@ impl Keystore {
     /// Stores an existing secret seed under a new name.
     ///
     /// # Errors
-    /// As [`Self::create`].
+    /// Same as [`Self::create`].
     pub fn import(
         &self,
         name: &KeyName,
@@ -125,29 +125,29 @@ impl Keystore {
         random(&mut entropy)?;
         let file = KeyFile::seal(seed, passphrase, kdf, &entropy, None)
             .map_err(|reason| KeystoreError::Damaged { path: path.clone(), reason })?;
-        let io = |source| KeystoreError::Io { action: "making folder", path: self.dir.clone(), source };
+        let io = |source| KeystoreError::Io { action: "creating directory", path: self.dir.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io)?;
         self.write(name, &path, &file)?;
         self.sync()?;
         Ok(Unlocked::new(name, &file, Zeroizing::new(*seed)))
     }
 
-    /// A name is only durable with its folder.
+    /// Syncs the directory, which makes new file names durable.
     pub(super) fn sync(&self) -> Result<(), KeystoreError> {
-        let io = |source| KeystoreError::Io { action: "syncing folder", path: self.dir.clone(), source };
+        let io = |source| KeystoreError::Io { action: "syncing directory", path: self.dir.clone(), source };
         File::open(&self.dir).and_then(|dir| dir.sync_all()).map_err(io)
     }
 
-    /// Opens a key.
+    /// Decrypts a key.
     ///
     /// # Errors
-    /// [`KeystoreError::NotFound`] (with the name most like it), [`KeystoreError::WrongPassphrase`],
-    /// [`KeystoreError::Damaged`], [`KeystoreError::Exposed`], [`KeystoreError::Io`].
+    /// Returns [`KeystoreError::NotFound`] (with the most similar name), [`KeystoreError::WrongPassphrase`],
+    /// [`KeystoreError::Damaged`], [`KeystoreError::Exposed`] or [`KeystoreError::Io`].
     pub fn unlock(&self, name: &KeyName, passphrase: &Passphrase) -> Result<Unlocked, KeystoreError> {
         self.open(name, self.path(name), passphrase)
     }
 
-    /// Opens the file of a key, which is called by its name only where it is no next key.
+    /// Decrypts the key file at `path`, which may be the active or the pending key of `name`.
     pub(super) fn open(
         &self,
         name: &KeyName,
@@ -162,20 +162,22 @@ impl Keystore {
         Ok(Unlocked::new(name, &file, seed))
     }
 
-    /// Shows one key, without a passphrase.
+    /// Returns the public information about a key. No passphrase is needed.
     ///
     /// # Errors
-    /// As [`Self::unlock`], but for the passphrase.
+    /// Same as [`Self::unlock`], except for a wrong passphrase.
     pub fn show(&self, name: &KeyName) -> Result<KeyEntry, KeystoreError> {
         let path = self.path(name);
         let file = self.read(name, &path)?;
         Ok(KeyEntry { name: name.clone(), public: file.public(), account: file.account(), path })
     }
 
-    /// All keys by name, without a passphrase; none if there is no folder. Files that are no keys are left out.
+    /// Lists all keys, sorted by name. No passphrase is needed. Other files are ignored, and a missing directory gives
+    /// an empty list.
     ///
     /// # Errors
-    /// [`KeystoreError::Damaged`] and [`KeystoreError::Exposed`] name the file; [`KeystoreError::Io`].
+    /// Returns [`KeystoreError::Damaged`] or [`KeystoreError::Exposed`] with the affected file, or
+    /// [`KeystoreError::Io`].
     pub fn list(&self) -> Result<Vec<KeyEntry>, KeystoreError> {
         self.names()?.iter().map(|name| self.show(name)).collect()
     }
@@ -219,7 +221,8 @@ impl Keystore {
         };
         let written = target.write_all(text.as_bytes()).and_then(|()| target.sync_all());
         if written.is_err() {
-            // Half a key file would block its name and open with nothing; it never held the only copy of anything.
+            // Remove the partial file. It cannot be decrypted and would prevent reuse of the name. It is never the only
+            // copy of a key.
             let _ = fs::remove_file(path);
         }
         written.map_err(io("writing"))

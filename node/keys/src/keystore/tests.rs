@@ -1,4 +1,4 @@
-//! Keys are made, found, opened and refused.
+//! Tests for creating, listing and unlocking keys.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -20,7 +20,7 @@ fn keystore() -> (tempfile::TempDir, Keystore) {
 }
 
 #[test]
-fn a_key_opens_with_its_passphrase_and_is_listed_without_one() {
+fn unlock_needs_passphrase_but_list_does_not() {
     let (_dir, store) = keystore();
     assert_eq!(store.list().unwrap(), []);
     let made = store.create(&name("alice"), &phrase("correct horse"), Kdf::local_testnet()).unwrap();
@@ -35,7 +35,7 @@ fn a_key_opens_with_its_passphrase_and_is_listed_without_one() {
 }
 
 #[test]
-fn the_file_is_private_and_holds_no_secret() {
+fn key_file_is_private_and_encrypted() {
     let (_dir, store) = keystore();
     let made = store.create(&name("alice"), &phrase("correct horse"), Kdf::local_testnet()).unwrap();
     let path = store.show(&name("alice")).unwrap().path;
@@ -49,7 +49,7 @@ fn the_file_is_private_and_holds_no_secret() {
 }
 
 #[test]
-fn a_wrong_passphrase_is_one_sentence_naming_key_and_file() {
+fn wrong_passphrase_error_names_key_and_file() {
     let (_dir, store) = keystore();
     store.create(&name("alice"), &phrase("correct horse"), Kdf::local_testnet()).unwrap();
     let error = store.unlock(&name("alice"), &phrase("wrong horse")).unwrap_err();
@@ -58,7 +58,7 @@ fn a_wrong_passphrase_is_one_sentence_naming_key_and_file() {
 }
 
 #[test]
-fn an_existing_key_is_never_overwritten() {
+fn existing_key_is_never_overwritten() {
     let (_dir, store) = keystore();
     let first = store.create(&name("alice"), &phrase("one"), Kdf::local_testnet()).unwrap();
     let again = store.create(&name("alice"), &phrase("two"), Kdf::local_testnet());
@@ -67,7 +67,7 @@ fn an_existing_key_is_never_overwritten() {
 }
 
 #[test]
-fn a_missing_key_is_answered_with_the_nearest_name() {
+fn missing_key_error_suggests_nearest_name() {
     let (_dir, store) = keystore();
     store.create(&name("operator"), &phrase("one"), Kdf::local_testnet()).unwrap();
     let error = store.unlock(&name("operater"), &phrase("one")).unwrap_err().to_string();
@@ -76,7 +76,7 @@ fn a_missing_key_is_answered_with_the_nearest_name() {
 }
 
 #[test]
-fn names_that_could_leave_the_folder_are_refused() {
+fn unsafe_key_names_are_rejected() {
     let long = "a".repeat(65);
     for bad in ["", "..", "../x", "a/b", "Alice", "-a", "_a", "a b", "a.key", "ä", "a\0", &long] {
         assert!(matches!(bad.parse::<KeyName>(), Err(KeystoreError::BadName { .. })), "{bad:?}");
@@ -84,9 +84,9 @@ fn names_that_could_leave_the_folder_are_refused() {
     assert_eq!(name("a-1_b").as_str(), "a-1_b");
 }
 
-/// Each single changed character of the file is noticed, as damage or as a seal that does not open.
+/// Changing any single hex digit in the file causes a format error or an authentication failure.
 #[test]
-fn a_changed_file_never_opens_as_another_key() {
+fn modified_key_file_is_rejected() {
     let (_dir, store) = keystore();
     store.create(&name("alice"), &phrase("one"), Kdf::local_testnet()).unwrap();
     let path = store.show(&name("alice")).unwrap().path;
@@ -95,7 +95,7 @@ fn a_changed_file_never_opens_as_another_key() {
     for (at, old) in text.char_indices().filter(|(_, c)| c.is_ascii_hexdigit()) {
         let new = if old == '1' { '2' } else { '1' };
         let damaged = format!("{}{new}{}", &text[..at], &text[at + 1..]);
-        // More memory is allowed, only slow.
+        // Skip changes to the memory cost. A higher cost can be valid and would make the test slow.
         if damaged.contains("\"memory_kib\": 64") {
             fs::write(&path, &damaged).unwrap();
             let refused = store.unlock(&name("alice"), &phrase("one")).unwrap_err();
@@ -112,7 +112,7 @@ fn a_changed_file_never_opens_as_another_key() {
 }
 
 #[test]
-fn a_hostile_file_cannot_demand_all_memory() {
+fn excessive_kdf_memory_is_rejected() {
     let (_dir, store) = keystore();
     store.create(&name("alice"), &phrase("one"), Kdf::local_testnet()).unwrap();
     let path = store.show(&name("alice")).unwrap().path;
@@ -122,7 +122,7 @@ fn a_hostile_file_cannot_demand_all_memory() {
 }
 
 #[test]
-fn the_standard_parameters_are_those_recommended_and_recorded() {
+fn standard_kdf_parameters_are_recorded() {
     let (_dir, store) = keystore();
     store.import(&name("alice"), &[7; 32], &phrase("one"), Kdf::standard()).unwrap();
     let text = fs::read_to_string(store.show(&name("alice")).unwrap().path).unwrap();
@@ -132,7 +132,7 @@ fn the_standard_parameters_are_those_recommended_and_recorded() {
 }
 
 #[test]
-fn passphrases_come_from_a_file_before_the_variable() {
+fn passphrase_file_takes_precedence_over_variable() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("phrase");
     fs::write(&file, "from file\nsecond line\n").unwrap();

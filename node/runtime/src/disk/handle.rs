@@ -1,4 +1,4 @@
-//! What the rest of the node knows of the room on the disk.
+//! Shared handle to the latest disk space reading.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,59 +13,59 @@ struct Inner {
     seen: watch::Sender<(DiskState, DiskReading)>,
 }
 
-/// The room on the disk of the data directory, as of the last look. Clones are the same.
+/// The latest disk space reading for the data directory. Clones share the same state.
 #[derive(Clone)]
 pub struct DiskHandle(Arc<Inner>);
 
 impl DiskHandle {
-    /// A disk with room, until somebody has looked.
+    /// Creates a handle that reports the disk as writable until the first reading.
     #[must_use]
     pub fn new(path: PathBuf, limits: DiskLimits) -> Self {
         Self(Arc::new(Inner { path, limits, seen: watch::Sender::default() }))
     }
 
-    /// Says what was seen.
+    /// Publishes a new state and reading.
     pub fn show(&self, state: DiskState, reading: DiskReading) {
         self.0.seen.send_if_modified(|seen| std::mem::replace(seen, (state, reading)) != (state, reading));
     }
 
-    /// What was seen last.
+    /// Returns the latest state and reading.
     #[must_use]
     pub fn seen(&self) -> (DiskState, DiskReading) {
         *self.0.seen.borrow()
     }
 
-    /// Whether nothing new may be written.
+    /// Returns true if the node must not write new data.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.seen().0 == DiskState::ReadOnly
     }
 
-    /// Why nothing new is written, and what to do; `None` while it is.
+    /// Returns an error message with advice if the node is read-only, and `None` otherwise.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
         self.is_read_only().then(|| self.sentence())
     }
 
-    /// Returns once something may be written.
+    /// Waits until the node may write.
     pub async fn writable(&self) {
         // The sender lives as long as this handle.
         let _ = self.0.seen.subscribe().wait_for(|(state, _)| *state != DiskState::ReadOnly).await;
     }
 
-    /// From which room on it is read-only, and written again.
+    /// Returns the free-space thresholds.
     #[must_use]
     pub fn limits(&self) -> DiskLimits {
         self.0.limits
     }
 
-    /// The folder whose disk this is.
+    /// Returns the monitored directory.
     #[must_use]
     pub fn path(&self) -> &std::path::Path {
         &self.0.path
     }
 
-    /// The state in words.
+    /// Returns a human-readable description of the state.
     #[must_use]
     pub fn sentence(&self) -> String {
         let (state, DiskReading { free_bytes, total_bytes }) = self.seen();
@@ -73,10 +73,11 @@ impl DiskHandle {
         let (path, free, total) = (self.0.path.display(), mib(free_bytes), mib(total_bytes));
         let has = format!("the disk of {path} has {free} MiB free of {total}");
         match state {
-            DiskState::Writable => format!("{has}: there is room"),
-            DiskState::Low => format!("{has}: below {} MiB this node takes nothing new", mib(read_only_bytes)),
+            DiskState::Writable => format!("{has}: enough free space"),
+            DiskState::Low => format!("{has}: this node becomes read-only below {} MiB", mib(read_only_bytes)),
             DiskState::ReadOnly => format!(
-                "{has}: this node is read-only until {} MiB are free (node.disk_resume_mib); make room there, it goes on by itself",
+                "{has}: this node is read-only until {} MiB are free (node.disk_resume_mib); free up disk \
+                 space and the node resumes automatically",
                 mib(resume_bytes)
             ),
         }
@@ -92,7 +93,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_waits_for_room_is_told_and_the_sentence_names_path_and_bytes() {
+    async fn read_only_message_has_details_and_waiter_wakes() {
         let limits = DiskLimits { read_only_bytes: 256 << 20, resume_bytes: 384 << 20 };
         let disk = DiskHandle::new(PathBuf::from("/data/x"), limits);
         disk.writable().await;

@@ -1,4 +1,5 @@
-//! Room on the disk: a node stops writing before its disk is full, and goes on by itself once there is room.
+//! Disk space monitoring. A node becomes read-only before its disk is full and resumes automatically once space is
+//! freed.
 
 mod handle;
 mod watch;

@@ -1,37 +1,38 @@
-//! When there is too little room to write.
+//! Low-disk detection with hysteresis.
 
 use mesh30k_ledger::types::TimeMs;
 
-/// How often it is said again that there is too little room, ms.
+/// Interval between repeated read-only warnings, in milliseconds.
 const REMIND_MS: u64 = 60_000;
 
-/// Where the lines are, bytes of free room.
+/// Free-space watermarks, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskLimits {
-    /// With less than this nothing new is written.
+    /// Low watermark: the node becomes read-only below this.
     pub read_only_bytes: u64,
-    /// With this much it is written again; above the other, so that a node at the line does not go back and forth.
+    /// High watermark: the node resumes writing once this much is free. It is above the low watermark to prevent
+    /// flapping.
     pub resume_bytes: u64,
 }
 
-/// One look at the file system.
+/// A file system usage reading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskReading {
-    /// Room that a process without privileges may use.
+    /// Space available to an unprivileged process, in bytes.
     pub free_bytes: u64,
-    /// The whole.
+    /// Size of the file system, in bytes.
     pub total_bytes: u64,
 }
 
-/// What the room allows.
+/// The node's write state, derived from the free disk space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskState {
-    /// There is room.
+    /// There is enough free space.
     #[default]
     Writable,
-    /// Still written, but not for long.
+    /// Free space is between the watermarks. The node still writes.
     Low,
-    /// Nothing new is written.
+    /// The node writes no new data.
     ReadOnly,
 }
 
@@ -46,7 +47,7 @@ impl DiskState {
     }
 }
 
-/// Decides from what is free.
+/// State machine that derives the [`DiskState`] from free-space readings.
 #[derive(Clone, Debug)]
 pub struct DiskWatch {
     limits: DiskLimits,
@@ -55,19 +56,20 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// A watch that begins with what is known.
+    /// Creates the state machine in the given state.
     #[must_use]
     pub const fn new(limits: DiskLimits, state: DiskState) -> Self {
         Self { limits, state, told: None }
     }
 
-    /// What the room allows, as of the last look.
+    /// Returns the state after the latest reading.
     #[must_use]
     pub const fn state(&self) -> DiskState {
         self.state
     }
 
-    /// Takes a look; whether its outcome should be said aloud: when it is another one, and each minute without enough room.
+    /// Applies a reading. Returns true if the state should be logged: on every change, and once per minute while
+    /// read-only.
     pub fn observe(&mut self, now: TimeMs, reading: DiskReading) -> bool {
         let DiskLimits { read_only_bytes, resume_bytes } = self.limits;
         let before = self.state;
@@ -78,11 +80,11 @@ impl DiskWatch {
             DiskState::Writable | DiskState::Low => DiskState::Low,
         };
         let is_due = self.told.is_none_or(|told| now.0.saturating_sub(told.0) >= REMIND_MS);
-        let is_told = self.state != before || (self.state == DiskState::ReadOnly && is_due);
-        if is_told {
+        let should_log = self.state != before || (self.state == DiskState::ReadOnly && is_due);
+        if should_log {
             self.told = Some(now);
         }
-        is_told
+        should_log
     }
 }
 
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stops_below_one_line_and_goes_on_at_the_other() {
+    fn stops_at_low_and_resumes_at_high_watermark() {
         let mut watch = DiskWatch::new(LIMITS, DiskState::Writable);
         let seen = [900, 383, 256, 255, 383, 384, 300].map(|free| look(&mut watch, 0, free).0);
         let [low, full, room] = [DiskState::Low, DiskState::ReadOnly, DiskState::Writable];
@@ -108,14 +110,14 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_without_room_waits_for_the_upper_line() {
+    fn read_only_start_waits_for_high_watermark() {
         let mut watch = DiskWatch::new(LIMITS, DiskState::ReadOnly);
         assert_eq!(look(&mut watch, 0, 300), (DiskState::ReadOnly, true));
         assert_eq!(look(&mut watch, 0, 384), (DiskState::Writable, true));
     }
 
     #[test]
-    fn too_little_room_is_said_at_once_and_each_minute() {
+    fn read_only_is_logged_immediately_and_every_minute() {
         let mut watch = DiskWatch::new(LIMITS, DiskState::Writable);
         assert_eq!(look(&mut watch, 0, 900), (DiskState::Writable, false));
         assert_eq!(look(&mut watch, 1_000, 10), (DiskState::ReadOnly, true));
@@ -126,9 +128,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes: never writing below the lower line, always at the upper one, and between them as before.
+        /// The node is read-only below the low watermark and writable at or above the high watermark. In between, it
+        /// keeps its previous state.
         #[test]
-        fn between_the_lines_nothing_changes_its_mind(
+        fn read_only_state_has_hysteresis(
             lower in 1_u64..1_000, gap in 1_u64..1_000, frees in prop::collection::vec(0_u64..2_500, 1..100),
         ) {
             let limits = DiskLimits { read_only_bytes: lower, resume_bytes: lower + gap };
@@ -143,9 +146,9 @@ mod tests {
                 prop_assert!(free >= lower || now);
                 prop_assert!(free < limits.resume_bytes || state == DiskState::Writable);
                 prop_assert!(!(lower..limits.resume_bytes).contains(&free) || now == before);
-                prop_assert!(now == before || told, "a change is told");
+                prop_assert!(now == before || told, "every change is reported");
                 changes += u32::from(now != before);
-                // What an observer who knows only the two lines would count.
+                // Reference model that counts watermark crossings.
                 if (free < lower) != was_below && (free < lower || free >= limits.resume_bytes) {
                     was_below = free < lower;
                     crossings += 1;

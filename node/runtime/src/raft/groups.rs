@@ -1,4 +1,4 @@
-//! The Raft groups of this process: a set of its own, made once the node knows its number.
+//! The set of Raft groups in this process, created lazily once the node knows its id.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,7 +14,7 @@ use crate::roster::SharedRoster;
 use crate::supervise;
 use crate::{access, lanes};
 
-/// Makes the set for whoever asks first: a validator at its start, any other node when it has joined.
+/// Creates the group set on first use: at startup on a validator, and after joining on any other node.
 pub struct ProcessGroups {
     store_id: StoreId,
     kv: Arc<dyn KvStore>,
@@ -24,22 +24,22 @@ pub struct ProcessGroups {
 }
 
 impl ProcessGroups {
-    /// None yet.
+    /// Stores the dependencies. The group set itself is created by [`Self::of`].
     #[must_use]
     pub const fn new(store_id: StoreId, kv: Arc<dyn KvStore>, control: Control, roster: SharedRoster) -> Self {
         Self { store_id, kv, control, roster, made: Mutex::new(None) }
     }
 
-    /// The set, if it was made.
+    /// Returns the group set if it has been created.
     #[must_use]
     pub fn made(&self) -> Option<GroupSet<RaftRuntime>> {
         self.made.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The set, of which this node is the member `me` in every group.
+    /// Returns the group set, creating it if necessary. This node is member `me` in every group.
     ///
     /// # Errors
-    /// When a lane is taken.
+    /// Fails if a Raft lane already has a server.
     pub fn of(&self, me: NodeId) -> Result<GroupSet<RaftRuntime>, AcceptError> {
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(groups) = made.as_ref() {
@@ -54,19 +54,20 @@ impl ProcessGroups {
         });
         for (lane, rule) in [(lanes::RAFT, access::RAFT), (lanes::RAFT_APPEND, access::RAFT_APPEND)] {
             let inbox = self.control.accept(lane)?;
-            supervise::spawn_vital("raft-lane", transport::serve(inbox, rule, groups.clone(), self.roster.clone()));
+            supervise::spawn_critical("raft-lane", transport::serve(inbox, rule, groups.clone(), self.roster.clone()));
         }
         *made = Some(groups.clone());
         Ok(groups)
     }
 }
 
-/// A member whose disk is not the one on the ledger has forgotten what it voted for.
+/// Returns a check that compares a Raft member's store id with the ledger. A mismatch means that the member has lost
+/// its data, including its past votes, so it is rejected.
 fn check_by_ledger(roster: SharedRoster) -> PeerCheck {
     Arc::new(move |node, store| match roster.load().nodes.get(&NodeId(node)) {
         Some(known) if known.record.store_id.0 == store.0 => Ok(()),
         Some(_) => Err(format!(
-            "node {node} came back with another disk than the ledger knows: it must not vote under its old id; \
+            "node {node} has a different store id than the ledger records: it must not vote under its old id; \
              restore its data directory or let it join as a new node"
         )),
         None => Err(format!("node {node} is not on the ledger")),

@@ -1,4 +1,4 @@
-//! The Raft groups of this process, over its network and its pulse.
+//! Runs this process's Raft groups. They share the node's network transport and one periodic timer.
 
 mod groups;
 mod runtime;

@@ -1,5 +1,7 @@
-//! Tokio for openraft. openraft gives the ticks of each group a phase of their own; a node that votes in three sectors was woken
-//! thirty times a second by that alone. Here slow ticks come with the pulse of the process.
+//! Async runtime adapter for openraft.
+//!
+//! openraft runs each group's timer at a different phase, so a node that votes in three sectors would wake thirty times
+//! per second. This adapter aligns all but the shortest timers with the process's shared tick.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,10 +9,10 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioInstant, TokioRuntime};
 use tokio::time::Instant;
 
-use crate::pulse;
+use crate::shared_tick;
 use crate::supervise;
 
-/// Tokio, but that [`Self::sleep_until`] ends with a pulse.
+/// The Tokio runtime, except that [`Self::sleep_until`] wakes on the shared tick.
 #[derive(Debug)]
 pub struct RaftRuntime(TokioRuntime);
 
@@ -32,7 +34,7 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        supervise::spawn_vital("raft", future)
+        supervise::spawn_critical("raft", future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -40,7 +42,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        pulse::sleep_until(Instant::now() + deadline.saturating_duration_since(TokioInstant::now()))
+        shared_tick::sleep_until(Instant::now() + deadline.saturating_duration_since(TokioInstant::now()))
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {

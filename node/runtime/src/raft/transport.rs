@@ -1,4 +1,4 @@
-//! Raft over the network: consensus's transport on two lanes, all groups of a process on one connection per peer.
+//! Raft network transport. All groups of a process share two lanes on one connection per peer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,17 +18,17 @@ use crate::lanes;
 use crate::roster::SharedRoster;
 use crate::supervise;
 
-/// Raft requests of peers worked on at a time.
+/// Maximum number of inbound Raft requests handled concurrently.
 const SERVING_MAX: usize = 256;
 
-/// Consensus's way to other members.
+/// Sends Raft requests to other group members.
 pub struct RaftTransport {
     control: Control,
     roster: SharedRoster,
 }
 
 impl RaftTransport {
-    /// One that finds members by the ledger's roster.
+    /// Creates a transport that resolves member ids through the roster.
     #[must_use]
     pub const fn new(control: Control, roster: SharedRoster) -> Self {
         Self { control, roster }
@@ -86,11 +86,12 @@ impl Transport for RaftTransport {
     }
 }
 
-/// Answers the Raft requests of peers that come by this rule, until the network closes.
+/// Serves inbound Raft requests, rate-limited by `rule`, until the network shuts down.
 pub async fn serve(mut inbox: Inbox, rule: Rule, groups: GroupSet<RaftRuntime>, roster: SharedRoster) {
     let serving = Arc::new(Semaphore::new(SERVING_MAX));
     while let Some(inbound) = inbox.recv().await {
-        // One member must not take all places: it may vote in a sector, and the validators need them.
+        // Apply the per-peer limit first. Otherwise one sector voter could exhaust the shared concurrency limit and
+        // starve the validators' Raft group.
         let Ok(pass) = inbound.admit(&rule.quota) else { continue };
         let Ok(permit) = Arc::clone(&serving).acquire_owned().await else { return };
         let (groups, from) = (groups.clone(), roster.load().node_of(&inbound.peer));
@@ -104,7 +105,7 @@ pub async fn serve(mut inbox: Inbox, rule: Rule, groups: GroupSet<RaftRuntime>, 
 async fn answer(inbound: Inbound, groups: &GroupSet<RaftRuntime>, from: Option<NodeId>) {
     let Some(reply) = inbound.reply else { return };
     let Some(from) = from else {
-        reply.refuse("this node is not on the ledger: register it first");
+        reply.refuse("the sending node is not on the ledger: register it first");
         return;
     };
     let parsed = inbound.body.split_first().and_then(|(tag, rest)| {
@@ -112,7 +113,7 @@ async fn answer(inbound: Inbound, groups: &GroupSet<RaftRuntime>, from: Option<N
         Some((lane_of_tag(*tag)?, GroupId::from_key(key)?, request))
     });
     let Some((lane, group, request)) = parsed else {
-        reply.refuse("this is no Raft request");
+        reply.refuse("malformed Raft request");
         return;
     };
     reply.send(groups.handle(from.0, group, lane, request).await);

@@ -1,23 +1,25 @@
-//! Agents by number, in blocks that one reading of the roster shares with the next: after a registration only the blocks
-//! it touched are new.
+//! Copy-on-write table of agents, sorted by id.
+//!
+//! The table is split into blocks (chunks of records, unrelated to ledger blocks). Successive rosters share them, so a
+//! registration copies only the blocks that it changes.
 
 use std::sync::Arc;
 
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::AgentId;
 
-/// Agents of a block; one that grew to twice as many is cut in two.
+/// Target number of agents per block. A block is split when it reaches twice this size.
 const BLOCK: usize = 512;
 
-/// All agents, in rising order of their numbers. A clone shares its blocks.
+/// All agents, sorted by id. Clones share their blocks.
 #[derive(Clone, Debug, Default)]
 pub struct AgentTable {
-    /// None is empty, and each begins after the end of the one before.
+    /// Invariant: blocks are non-empty, sorted and do not overlap.
     blocks: Vec<Arc<Vec<AgentRecord>>>,
 }
 
 impl AgentTable {
-    /// The record of an agent.
+    /// Returns the record of an agent.
     #[must_use]
     pub fn get(&self, agent: &AgentId) -> Option<&AgentRecord> {
         let block = self.blocks.get(self.block_of(*agent))?;
@@ -25,12 +27,12 @@ impl AgentTable {
         block.get(at)
     }
 
-    /// All records, in rising order.
+    /// Returns all records in ascending order of id.
     pub fn values(&self) -> impl Iterator<Item = &AgentRecord> {
         self.blocks.iter().flat_map(|block| block.iter())
     }
 
-    /// Puts a record in its place, instead of the one that is there.
+    /// Inserts a record, replacing any record with the same id.
     pub fn insert(&mut self, record: AgentRecord) {
         let at = self.block_of(record.id);
         let Some(block) = self.blocks.get_mut(at) else {
@@ -44,7 +46,7 @@ impl AgentTable {
                     *known = record;
                 }
             }
-            // Numbers are given in rising order: nearly every new agent comes last.
+            // Ids are assigned in ascending order, so almost every insert is an append.
             Err(place) if place == records.len() && place >= BLOCK => {
                 self.blocks.insert(at.saturating_add(1), Arc::new(vec![record]));
             }
@@ -58,7 +60,7 @@ impl AgentTable {
         }
     }
 
-    /// The block that holds an agent, or would.
+    /// Returns the index of the block that contains, or would contain, `agent`.
     fn block_of(&self, agent: AgentId) -> usize {
         let begins_by = |block: &Arc<Vec<AgentRecord>>| block.first().is_some_and(|first| first.id <= agent);
         self.blocks.partition_point(begins_by).saturating_sub(1)
@@ -88,9 +90,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_sorted_map(inserts in prop::collection::vec((0..4_000_u64, 0..3_u64), 0..400), from in 0..2_000_u64) {
+        fn behaves_like_sorted_map(inserts in prop::collection::vec((0..4_000_u64, 0..3_u64), 0..400), from in 0..2_000_u64) {
             let (mut table, mut map) = (AgentTable::default(), BTreeMap::new());
-            // First in rising order, as the ledger gives numbers, then anywhere.
+            // Insert in ascending order first, as the ledger does, then at random positions.
             let rising = (from..from + 1_300).map(|id| (id, 9));
             for (id, node) in rising.chain(inserts) {
                 table.insert(record(id, node));
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_is_not_changed_and_shares_what_did_not_change() {
+    fn clone_is_isolated_and_shares_unchanged_blocks() {
         let mut table = AgentTable::default();
         (0..3_000).for_each(|id| table.insert(record(id, 1)));
         let before = table.clone();

@@ -1,28 +1,28 @@
-//! How soon a loop or a program that broke is begun again.
+//! Exponential backoff for restarting a crashed task or program.
 
 use std::time::Duration;
 
 use mesh30k_ledger::types::TimeMs;
 
-/// After the first crash.
+/// Delay after the first crash.
 const FIRST_MS: u64 = 100;
-/// After many.
+/// Maximum delay.
 const LONGEST_MS: u64 = 30_000;
-/// A loop that ran for so long begins with the shortest pause again.
-const WELL_AFTER_MS: u64 = 60_000;
+/// The delay resets after a run of at least this duration.
+const RESET_AFTER_MS: u64 = 60_000;
 
-/// Twice the pause after each crash that follows soon after the one before.
+/// Exponential backoff. The delay doubles after each crash, and resets after a long enough run.
 #[derive(Debug, Default)]
 pub struct Backoff {
-    /// The last pause, and when it was over.
+    /// The last delay and the time at which it ended.
     last: Option<(u64, TimeMs)>,
 }
 
 impl Backoff {
-    /// The pause after a crash at `now`.
+    /// Returns the restart delay for a crash at `now`.
     pub fn after_crash(&mut self, now: TimeMs) -> Duration {
         let pause_ms = match self.last {
-            Some((last_ms, over)) if now.since_ms(over) < WELL_AFTER_MS => last_ms.saturating_mul(2).min(LONGEST_MS),
+            Some((last_ms, over)) if now.since_ms(over) < RESET_AFTER_MS => last_ms.saturating_mul(2).min(LONGEST_MS),
             _ => FIRST_MS,
         };
         self.last = Some((pause_ms, now.plus_ms(pause_ms)));
@@ -38,7 +38,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_loop_that_breaks_again_and_again_is_begun_ever_more_rarely(runs_ms in prop::collection::vec(0..WELL_AFTER_MS, 1..40)) {
+        fn delay_grows_with_repeated_crashes(runs_ms in prop::collection::vec(0..RESET_AFTER_MS, 1..40)) {
             let (mut backoff, mut now, mut last) = (Backoff::default(), TimeMs(5), Duration::ZERO);
             for ran_ms in &runs_ms {
                 now = now.plus_ms(*ran_ms);
@@ -48,8 +48,8 @@ mod tests {
                 now = now.plus_ms(pause.as_millis() as u64);
                 last = pause;
             }
-            // One that was well for a while is a loop like any other.
-            prop_assert_eq!(backoff.after_crash(now.plus_ms(WELL_AFTER_MS)), Duration::from_millis(FIRST_MS));
+            // A long enough run resets the delay.
+            prop_assert_eq!(backoff.after_crash(now.plus_ms(RESET_AFTER_MS)), Duration::from_millis(FIRST_MS));
         }
     }
 }

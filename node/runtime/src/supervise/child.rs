@@ -1,11 +1,11 @@
-//! Child processes that are never left behind.
+//! Prevents orphaned child processes.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-/// Has the system kill a child when the thread that started it is gone.
+/// Makes the kernel kill the child when the thread that spawned it exits.
 #[allow(unsafe_code)]
 pub fn die_with_parent(command: &mut Command) {
     // SAFETY: the closure runs between fork and exec and makes one async-signal-safe system call; it allocates nothing.

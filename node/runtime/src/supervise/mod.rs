@@ -1,13 +1,14 @@
-//! Nobody dies unseen: every task and thread of a node has a name, a panic is logged with it, and it is settled what follows.
+//! Task supervision. Every task and thread has a panic policy and a name, which is logged if it panics.
 //!
-//! | begun by | what | a panic |
+//! | spawned by | used for | on panic |
 //! |---|---|---|
-//! | [`spawn`], [`spawn_blocking`] | one request or step | is told to whoever waits, by the handle or by what the task held |
-//! | [`spawn_restarted`] | a loop that can begin anew | begins it anew, ever more rarely if it goes on like that |
-//! | [`spawn_vital`], [`vital_thread`] | a loop that holds state of ledger, Raft or signing, or without which the node is cut off | ends the process |
+//! | [`spawn`], [`spawn_blocking`] | one request or step | the waiter sees a join error or a dropped channel |
+//! | [`spawn_restarted`] | a restartable loop | the loop restarts with exponential backoff |
+//! | [`spawn_critical`], [`critical_thread`] | a loop that holds ledger, Raft or signing state, or keeps the node connected | the process exits |
 //!
-//! The process ends where the panic happens, before anything is unwound: locks stay locked, and nobody signs what was changed by halves.
-#![expect(clippy::disallowed_methods, reason = "the one place that begins tasks and threads")]
+//! When a critical task panics, the process exits in the panic hook, before unwinding. Locks stay held, so no other
+//! thread can sign partially updated state.
+#![expect(clippy::disallowed_methods, reason = "the only place that spawns tasks and threads")]
 
 mod backoff;
 mod child;
@@ -23,24 +24,24 @@ use futures::future::BoxFuture;
 use prometheus::{IntCounterVec, Opts};
 use tokio::task::JoinHandle;
 
-use self::task::{Label, Named, Then};
+use self::task::{Label, Named, OnPanic};
 use crate::{clock, output};
 
 pub use self::backoff::Backoff;
 pub use self::child::die_with_parent;
-pub use self::task::{Running, names, plant_panic};
+pub use self::task::{Running, inject_panic, names};
 
-/// Exit code of a process that ended because a part of it broke. It can be started again at once.
-pub const EXIT_BROKEN: i32 = 5;
+/// Exit code after a critical task has failed. The process can be restarted immediately.
+pub const EXIT_CRITICAL_FAILURE: i32 = 5;
 
-/// Panics of this process, by task.
-#[expect(clippy::expect_used, reason = "the names are valid ones, and they are written here")]
+/// Number of panics in this process, by task.
+#[expect(clippy::expect_used, reason = "the metric and label names are valid constants")]
 pub static PANICS: LazyLock<IntCounterVec> = LazyLock::new(|| {
-    let options = Opts::new("mesh30k_panics_total", "Panics, by the task or thread they happened in.");
-    IntCounterVec::new(options, &["task"]).expect("names of letters")
+    let options = Opts::new("mesh30k_panics_total", "Panics, by task or thread.");
+    IntCounterVec::new(options, &["task"]).expect("the metric and label names are valid")
 });
 
-/// Runs one request or step.
+/// Spawns a named task for one request or step.
 pub fn spawn<F>(name: &'static str, future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -49,39 +50,41 @@ where
     tokio::spawn(named(name, future))
 }
 
-/// Gives a future its name, for those that are not run by [`spawn`].
+/// Attaches a task name to a future that is not started with [`spawn`].
 pub fn named<F: Future>(name: &'static str, future: F) -> impl Future<Output = F::Output> {
     Named::step(name, future)
 }
 
-/// As [`spawn`], for what does not await, on a thread that may block.
+/// Like [`spawn`], but runs blocking code on the blocking thread pool.
 pub fn spawn_blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     tokio::task::spawn_blocking(move || {
-        let _entered = Label { name, then: Then::GoOn }.enter();
+        let _entered = Label { name, then: OnPanic::Propagate }.enter();
         work()
     })
 }
 
-/// Runs a loop that ends the process if it panics.
-pub fn spawn_vital<F>(name: &'static str, future: F) -> JoinHandle<F::Output>
+/// Spawns a critical task. The process exits if it panics.
+pub fn spawn_critical<F>(name: &'static str, future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    tokio::spawn(Named::running(Running::new(name, Then::EndProcess), future))
+    tokio::spawn(Named::running(Running::new(name, OnPanic::EndProcess), future))
 }
 
-/// Runs what `begin` makes until it returns; after a panic `begin` makes it anew. It is lent `kept`, which outlasts panics: what others
-/// send to, for example.
+/// Spawns a task that restarts with backoff after a panic. `begin` creates the future for each run. The task ends when
+/// a run returns normally.
+///
+/// `begin` borrows `kept`, which survives restarts. Use it for state such as a channel receiver.
 pub fn spawn_restarted<S: Send + 'static>(
     name: &'static str,
     mut kept: S,
     mut begin: impl for<'a> FnMut(&'a mut S) -> BoxFuture<'a, ()> + Send + 'static,
 ) -> JoinHandle<()> {
-    let task = Running::new(name, Then::Restart);
+    let task = Running::new(name, OnPanic::Restart);
     tokio::spawn(async move {
         let mut backoff = Backoff::default();
         loop {
@@ -90,53 +93,54 @@ pub fn spawn_restarted<S: Send + 'static>(
                 return;
             }
             let pause = backoff.after_crash(clock::monotonic());
-            tracing::warn!(task = name, ?pause, "it begins anew");
+            tracing::warn!(task = name, ?pause, "restarting task");
             tokio::time::sleep(pause).await;
         }
     })
 }
 
-/// Runs a thread that ends the process if it panics.
+/// Spawns a critical thread. The process exits if it panics.
 ///
 /// # Errors
-/// When the system has no thread left.
-pub fn vital_thread(
+/// Fails if the operating system cannot create the thread.
+pub fn critical_thread(
     name: &'static str,
     work: impl FnOnce(&Running) + Send + 'static,
 ) -> io::Result<thread::JoinHandle<()>> {
-    let task = Running::new(name, Then::EndProcess);
+    let task = Running::new(name, OnPanic::EndProcess);
     thread::Builder::new().name(name.to_owned()).spawn(move || {
         let _entered = task.label().enter();
         work(&task);
     })
 }
 
-/// From now on a panic is logged, counted and, if need be, the end of the process. For programs that are a node; elsewhere panics end the
-/// task they happen in and are printed.
-pub fn watch_panics() {
+/// Installs a panic hook that logs and counts panics, and exits the process if the task is critical.
+///
+/// Intended for node processes. Without the hook, a panic is printed and ends only its own task.
+pub fn install_panic_hook() {
     std::panic::set_hook(Box::new(on_panic));
 }
 
 fn on_panic(info: &PanicHookInfo<'_>) {
     let (thread, label) = (thread::current(), Label::current());
     let task = label.map_or_else(|| thread.name().unwrap_or("unnamed"), |label| label.name);
-    let message = info.payload_as_str().unwrap_or("without a word");
+    let message = info.payload_as_str().unwrap_or("no message");
     let place = info.location().map(tracing::field::display);
     PANICS.with_label_values(&[task]).inc();
-    // No backtrace: it takes seconds to find the names for it, and meanwhile the others go on.
+    // Skip the backtrace: symbolising it takes seconds, during which the other threads keep running.
     tracing::error!(task, place, "panicked: {message}");
-    // Without its main thread a process ends in any case, once nobody works for it any more.
-    if label.map_or(thread.name() == Some("main"), |label| label.then == Then::EndProcess) {
-        end_process("a part of it broke that it can't be without; start it again");
+    // A panic on the main thread would end the process eventually anyway.
+    if label.map_or(thread.name() == Some("main"), |label| label.then == OnPanic::EndProcess) {
+        end_process("a critical task failed; restart the node");
     }
 }
 
-/// Ends the process at once, for a reason that is logged: nothing must be built upon what it holds.
+/// Logs `why` and exits immediately. Use this when the in-memory state can no longer be trusted.
 pub fn end_process(why: impl Display) -> ! {
-    tracing::error!("the node ends: {why}");
+    tracing::error!("node is exiting: {why}");
     output::flush_log();
-    // Without the functions that C and C++ run at the end: the threads they clean up after still work.
-    signal_hook::low_level::exit(EXIT_BROKEN)
+    // Skip the C and C++ exit handlers, which would clean up state that other threads are still using.
+    signal_hook::low_level::exit(EXIT_CRITICAL_FAILURE)
 }
 
 #[cfg(test)]
@@ -145,7 +149,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     #[tokio::test]
-    async fn a_loop_that_panics_begins_anew_with_what_it_keeps() {
+    async fn panicking_loop_restarts_with_kept_state() {
         let (sender, receiver) = mpsc::channel(10);
         let (told, mut heard) = mpsc::channel(10);
         let ended = spawn_restarted("adder", receiver, move |receiver| {
@@ -168,16 +172,16 @@ mod tests {
         }
         assert_eq!(sums, [1, 3, 3, 7], "its own state is a new one, what was sent to it is still there");
         assert!(names().contains(&"adder"));
-        assert!(plant_panic("adder"), "it waits, and is woken");
+        assert!(inject_panic("adder"), "it waits, and is woken");
         sender.send(5).await.unwrap();
         assert_eq!(heard.recv().await, Some(5));
         drop(sender);
         ended.await.unwrap();
-        assert!(!plant_panic("adder") && !names().contains(&"adder"));
+        assert!(!inject_panic("adder") && !names().contains(&"adder"));
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_step_that_panics_is_told() {
+    async fn step_panic_is_reported_to_waiter() {
         assert!(spawn("step", async { panic!("a defect") }).await.unwrap_err().is_panic());
         assert!(spawn_blocking("step", || panic!("a defect")).await.unwrap_err().is_panic());
         assert_eq!(spawn("step", async { Label::current().map(|label| label.name) }).await.unwrap(), Some("step"));

@@ -1,4 +1,4 @@
-//! What is known of a task while it runs: its name, and what follows if it panics.
+//! Per-task context: the task's name and its panic policy.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -9,22 +9,22 @@ use std::task::{Context, Poll};
 use futures::task::AtomicWaker;
 use pin_project_lite::pin_project;
 
-/// What follows a panic.
+/// The action to take when a task panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Then {
-    /// Whoever waits for the task is told.
-    GoOn,
-    /// The loop begins anew.
+pub(super) enum OnPanic {
+    /// Report the panic to the code that awaits the task.
+    Propagate,
+    /// Restart the loop.
     Restart,
-    /// The process ends.
+    /// Exit the process.
     EndProcess,
 }
 
-/// A task by name.
+/// A task's name and panic policy.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Label {
     pub(super) name: &'static str,
-    pub(super) then: Then,
+    pub(super) then: OnPanic,
 }
 
 thread_local! {
@@ -32,7 +32,7 @@ thread_local! {
 }
 
 impl Label {
-    /// What runs on this thread now.
+    /// Returns the label of the task that is running on this thread.
     pub(super) fn current() -> Option<Self> {
         CURRENT.try_with(Cell::get).ok().flatten()
     }
@@ -42,7 +42,7 @@ impl Label {
     }
 }
 
-/// Until it is dropped, this thread runs a task.
+/// Guard that restores the thread's previous label when dropped.
 pub(super) struct Entered(Option<Label>);
 
 impl Drop for Entered {
@@ -51,7 +51,7 @@ impl Drop for Entered {
     }
 }
 
-/// A loop or thread that runs as long as the node.
+/// A loop or thread that runs for the lifetime of the node.
 pub struct Running {
     label: Label,
     is_to_panic: AtomicBool,
@@ -65,7 +65,7 @@ fn running() -> MutexGuard<'static, Vec<Weak<Running>>> {
 }
 
 impl Running {
-    pub(super) fn new(name: &'static str, then: Then) -> Arc<Self> {
+    pub(super) fn new(name: &'static str, then: OnPanic) -> Arc<Self> {
         let label = Label { name, then };
         let task = Arc::new(Self { label, is_to_panic: AtomicBool::new(false), waker: AtomicWaker::new() });
         let mut all = running();
@@ -78,17 +78,18 @@ impl Running {
         self.label
     }
 
-    /// Panics if [`plant_panic`] wants it. Tasks are asked at each poll; a thread has to ask by itself.
-    #[expect(clippy::panic, reason = "tests want to see what a panic does")]
-    pub fn panic_if_planted(&self) {
+    /// Panics if [`inject_panic`] was called for this task. Tasks check this on every poll; threads must call it
+    /// explicitly.
+    #[expect(clippy::panic, reason = "fault injection for tests")]
+    pub fn panic_if_injected(&self) {
         if self.is_to_panic.load(Ordering::Acquire) {
             self.is_to_panic.store(false, Ordering::Release);
-            panic!("planted in {}", self.label.name);
+            panic!("injected panic in {}", self.label.name);
         }
     }
 }
 
-/// Names of the loops and threads that run as long as the node, each once.
+/// Returns the sorted, distinct names of all long-running loops and threads.
 #[must_use]
 pub fn names() -> Vec<&'static str> {
     let mut names: Vec<_> = running().iter().filter_map(Weak::upgrade).map(|task| task.label.name).collect();
@@ -97,8 +98,9 @@ pub fn names() -> Vec<&'static str> {
     names
 }
 
-/// Has the oldest loop or thread of this name panic, wherever it waits; false when there is none.
-pub fn plant_panic(name: &str) -> bool {
+/// Injects a panic into the oldest loop or thread with this name, waking it if necessary. Returns false if there is
+/// none.
+pub fn inject_panic(name: &str) -> bool {
     let found = running().iter().filter_map(Weak::upgrade).find(|task| task.label.name == name);
     if let Some(task) = &found {
         task.is_to_panic.store(true, Ordering::Release);
@@ -108,7 +110,7 @@ pub fn plant_panic(name: &str) -> bool {
 }
 
 pin_project! {
-    /// A future that is known by name wherever it is polled.
+    /// A future that sets the current task label whenever it is polled.
     pub(super) struct Named<F> {
         label: Label,
         running: Option<Arc<Running>>,
@@ -119,7 +121,7 @@ pin_project! {
 
 impl<F> Named<F> {
     pub(super) const fn step(name: &'static str, future: F) -> Self {
-        Self { label: Label { name, then: Then::GoOn }, running: None, future }
+        Self { label: Label { name, then: OnPanic::Propagate }, running: None, future }
     }
 
     pub(super) fn running(task: Arc<Running>, future: F) -> Self {
@@ -135,7 +137,7 @@ impl<F: Future> Future for Named<F> {
         let _entered = this.label.enter();
         if let Some(running) = this.running {
             running.waker.register(context.waker());
-            running.panic_if_planted();
+            running.panic_if_injected();
         }
         this.future.poll(context)
     }

@@ -1,58 +1,62 @@
-//! What is counted of a node's duties.
+//! Metrics of a node's background jobs.
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Registry};
 
 use super::metrics::{MetricError, counters, gauge, gauges};
 
-/// How far the duties of this node have come.
+/// Progress of this node's background jobs.
 #[derive(Debug, Clone)]
-pub struct DutyMetrics {
-    /// Duties that wait for money for the fee.
+pub struct BackgroundJobMetrics {
+    /// Number of jobs blocked because the account cannot pay the fee.
     pub unpaid: IntGauge,
-    /// Duties that the ledger did not take in so many tries.
+    /// Number of jobs abandoned after the maximum number of attempts.
     pub given_up: IntGauge,
-    /// Sectors whose other voters anchored something else than this node holds.
+    /// Number of sectors in which the majority attestation differs from this node's state.
     pub anchors_disputed: IntGauge,
     submitted: IntCounterVec,
     done_at: IntGaugeVec,
 }
 
-impl DutyMetrics {
+impl BackgroundJobMetrics {
     pub(super) fn new(registry: &Registry) -> Result<Self, MetricError> {
         Ok(Self {
-            unpaid: gauge(registry, "mesh30k_duties_unpaid", "Duties that wait for money for the fee.")?,
+            unpaid: gauge(
+                registry,
+                "mesh30k_background_jobs_unpaid",
+                "Background jobs that are blocked because the account cannot pay the fee.",
+            )?,
             given_up: gauge(
                 registry,
-                "mesh30k_duties_given_up",
-                "Duties that the ledger did not take in so many tries.",
+                "mesh30k_background_jobs_abandoned",
+                "Background jobs abandoned after the maximum number of attempts.",
             )?,
             anchors_disputed: gauge(
                 registry,
-                "mesh30k_duties_anchors_disputed",
-                "Sectors whose other voters anchored something else than this node holds.",
+                "mesh30k_sector_attestations_disputed",
+                "Sectors whose other voters attested a different state than this node has.",
             )?,
             submitted: counters(
                 registry,
-                "mesh30k_duties_submitted_total",
-                "Transactions this node made by itself for a duty.",
-                "duty",
+                "mesh30k_background_jobs_submitted_total",
+                "Transactions submitted by background jobs.",
+                "kind",
             )?,
             done_at: gauges(
                 registry,
-                "mesh30k_duties_last_done_seconds",
-                "Unix time at which a duty was last done; absent when never, as far as this node knows.",
-                "duty",
+                "mesh30k_background_jobs_last_done_seconds",
+                "Unix time at which a background job last completed; absent if no completion is known.",
+                "kind",
             )?,
         })
     }
 
-    /// Notes a transaction made for a duty; `duty` is a constant of the program.
-    pub fn count(&self, duty: &'static str) {
-        self.submitted.with_label_values(&[duty]).inc();
+    /// Counts a transaction submitted by a background job. `job` must be a constant.
+    pub fn count(&self, job: &'static str) {
+        self.submitted.with_label_values(&[job]).inc();
     }
 
-    /// Notes when a duty was last done; `duty` is a constant of the program.
-    pub fn set_done(&self, duty: &'static str, at_ms: u64) {
-        self.done_at.with_label_values(&[duty]).set(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX));
+    /// Records when a background job last completed. `job` must be a constant.
+    pub fn set_done(&self, job: &'static str, at_ms: u64) {
+        self.done_at.with_label_values(&[job]).set(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX));
     }
 }

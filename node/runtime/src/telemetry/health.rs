@@ -1,10 +1,10 @@
-//! What is counted of failures, breakers and modes.
+//! Metrics of failures, circuit breakers and the operating mode.
 
 use prometheus::{IntCounterVec, IntGauge, Registry};
 
 use super::metrics::{MetricError, counters, gauge};
 
-/// How the mesh fares, as far as this node sees it.
+/// The health of the mesh as seen by this node.
 #[derive(Debug, Clone)]
 pub struct HealthMetrics {
     pub mode: IntGauge,
@@ -20,16 +20,25 @@ impl HealthMetrics {
             mode: gauge(
                 r,
                 "mesh30k_health_mode",
-                "The mode, from 0 (full) to 4 (emergency); -1 while the mesh forms.",
+                "Operating mode, from 0 (full) to 4 (emergency); -1 while the mesh is forming.",
             )?,
-            breakers_open: gauge(r, "mesh30k_health_breakers_open", "Breakers that are open or half-open.")?,
+            breakers_open: gauge(r, "mesh30k_health_breakers_open", "Circuit breakers that are open or half-open.")?,
             hosts_down: gauge(r, "mesh30k_health_hosts_down", "Hosts that are confirmed down.")?,
-            agents_slow: gauge(r, "mesh30k_health_agents_slow", "Agents that are suddenly slow and routed around.")?,
-            changes: counters(r, "mesh30k_journal_changes_total", "Changes of state seen here.", "kind")?,
+            agents_slow: gauge(
+                r,
+                "mesh30k_health_agents_slow",
+                "Agents that suddenly became slow and are routed around.",
+            )?,
+            changes: counters(
+                r,
+                "mesh30k_event_log_changes_total",
+                "State changes recorded in the event log.",
+                "kind",
+            )?,
         })
     }
 
-    /// Notes a change of state; `kind` is a constant of the program.
+    /// Counts a state change. `kind` must be a constant.
     pub fn count_change(&self, kind: &'static str) {
         self.changes.with_label_values(&[kind]).inc();
     }

@@ -1,18 +1,21 @@
-//! Logs by `tracing`, to standard error: for people on a terminal, one JSON object a line otherwise. Nobody waits for them to be written.
+//! Logging to stderr with `tracing`: human-readable on a terminal, and one JSON object per line otherwise. Writes never
+//! block.
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write};
 
 use serde::{Deserialize, Serialize};
+use tracing::Dispatch;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::output::{self, Lines};
 use crate::supervise;
 
-/// Crates that say far more at `info` than an operator wants; they begin at the level given here.
+/// Default levels for dependencies that are too verbose at `info`.
 const QUIET: [(&str, &str); 12] = [
     ("openraft", "warn"),
-    // These warn of each message that a dead follower misses, many a second. The node says once that it is gone.
+    // The next three targets warn many times per second while a follower is down. The node logs the outage once
+    // instead.
     ("openraft::core::heartbeat", "error"),
     ("openraft::engine::handler::replication_handler", "error"),
     ("openraft::replication", "error"),
@@ -26,65 +29,79 @@ const QUIET: [(&str, &str); 12] = [
     ("rmcp", "warn"),
 ];
 
-/// How a node logs: section `log` of its configuration.
+/// The `log` section of the node configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogSettings {
-    /// Least important level: error, warn, info, debug or trace.
+    /// Minimum level: `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,
-    /// Form of a line.
+    /// Output format.
     pub format: LogFormat,
 }
 
-/// Form of a log line.
+/// Log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// Human on a terminal, JSON otherwise.
+    /// Human-readable on a terminal, JSON otherwise.
     Auto,
-    /// For people.
+    /// Human-readable text.
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Logging that can't be set up.
+/// Error returned when logging cannot be initialised.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The filter does not parse.
-    #[error("log filter {filter:?} is not understood: {reason}")]
+    /// The filter is invalid.
+    #[error("invalid log filter {filter:?}: {reason}")]
     Filter { filter: String, reason: String },
-    /// Standard error can't be used.
-    #[error("the log can't be written")]
+    /// The stderr writer could not be started.
+    #[error("cannot open stderr for logging")]
     Output(#[from] std::io::Error),
-    /// It was set up before.
-    #[error("logging was already set up in this process")]
+    /// Logging is already initialised.
+    #[error("logging is already initialised in this process")]
     Again,
 }
 
-/// Sets logging up for the process, panics included; once. `override_filter` (the value of `RUST_LOG`) replaces level and quiet list.
+/// Initialises logging and the panic hook. Call this once per process.
+///
+/// `override_filter` (the value of `RUST_LOG`) replaces the configured level and the per-crate defaults.
 ///
 /// # Errors
-/// [`LogError`].
+/// See [`LogError`].
 pub fn init(settings: &LogSettings, override_filter: Option<&str>) -> Result<(), LogError> {
     let text = override_filter.map_or_else(|| filter(&settings.level), str::to_owned);
-    let filter = EnvFilter::builder()
-        .parse(&text)
-        .map_err(|error| LogError::Filter { filter: text, reason: error.to_string() })?;
     let terminal = std::io::stderr().is_terminal();
     let lines = Lines::to(std::io::stderr())?;
-    let log = lines.clone();
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || log.clone()).with_ansi(terminal);
-    let started = if is_json(settings.format, terminal) {
-        builder.json().flatten_event(true).finish().try_init()
-    } else {
-        builder.with_target(false).finish().try_init()
-    };
-    started.map_err(|_| LogError::Again)?;
+    let logger = subscriber(&text, is_json(settings.format, terminal), terminal, lines.clone())?;
+    logger.try_init().map_err(|_| LogError::Again)?;
     output::keep_log(lines);
-    supervise::watch_panics();
+    supervise::install_panic_hook();
     Ok(())
+}
+
+/// Builds the subscriber that [`init`] installs. Both formats print the fields of the enclosing spans with each line.
+///
+/// # Errors
+/// [`LogError::Filter`] if `filter` does not parse.
+pub fn subscriber(
+    filter: &str,
+    is_json: bool,
+    has_colours: bool,
+    writer: impl Write + Clone + Send + Sync + 'static,
+) -> Result<Dispatch, LogError> {
+    let filter = EnvFilter::builder()
+        .parse(filter)
+        .map_err(|error| LogError::Filter { filter: filter.to_owned(), reason: error.to_string() })?;
+    let builder =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(move || writer.clone()).with_ansi(has_colours);
+    Ok(if is_json {
+        builder.json().flatten_event(true).finish().into()
+    } else {
+        builder.with_target(false).finish().into()
+    })
 }
 
 fn is_json(format: LogFormat, terminal: bool) -> bool {
@@ -95,7 +112,7 @@ fn is_json(format: LogFormat, terminal: bool) -> bool {
     }
 }
 
-/// The level for everything, and less of the noisy crates unless somebody asks for debug or trace.
+/// Builds the filter for `level`. Verbose dependencies are quietened unless the level is `debug` or `trace`.
 fn filter(level: &str) -> String {
     let mut filter = level.to_owned();
     if matches!(level, "info" | "warn") {
@@ -111,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_level_gives_a_filter_that_parses_and_raft_is_quiet_at_info() {
+    fn filters_parse_and_quieten_raft_at_info() {
         for level in ["error", "warn", "info", "debug", "trace"] {
             assert!(EnvFilter::builder().parse(filter(level)).is_ok(), "{level}");
         }
@@ -121,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn raft_does_not_warn_of_each_lost_heartbeat_but_of_the_rest() {
+    fn only_raft_heartbeat_warnings_are_suppressed() {
         let _log = tracing_subscriber::fmt().with_env_filter(filter("info")).finish().set_default();
         assert!(!tracing::enabled!(target: "openraft::core::heartbeat::worker", tracing::Level::WARN));
         assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::WARN));
@@ -129,13 +146,13 @@ mod tests {
     }
 
     #[test]
-    fn json_unless_somebody_is_looking() {
+    fn auto_format_is_json_unless_on_terminal() {
         assert!(is_json(LogFormat::Auto, false) && !is_json(LogFormat::Auto, true));
         assert!(is_json(LogFormat::Json, true) && !is_json(LogFormat::Human, false));
     }
 
     #[test]
-    fn a_filter_that_does_not_parse_is_refused() {
+    fn invalid_filter_is_rejected() {
         let settings = LogSettings { level: "info".to_owned(), format: LogFormat::Human };
         assert!(matches!(init(&settings, Some("a=b=c")), Err(LogError::Filter { .. })));
     }

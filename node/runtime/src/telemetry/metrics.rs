@@ -1,26 +1,26 @@
-//! The node's metrics, and their text for /metrics.
+//! The node's Prometheus metrics and their text encoding for `/metrics`.
 
-use mesh30k_chain::ChunkOutcome;
+use mesh30k_chain_core::ChunkOutcome;
 use prometheus::{
     Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
-use super::conduct::ConductMetrics;
-use super::duties::DutyMetrics;
+use super::duties::BackgroundJobMetrics;
 use super::health::HealthMetrics;
+use super::misbehaviour::MisbehaviourMetrics;
 use crate::{output, supervise};
 
-/// Content type of the text.
+/// Content type of the Prometheus text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Bounds of the release error histogram: the windows that are promised (±5, ±10, ±50 ms) are among them.
+/// Buckets of the release error histogram. They include the SLO windows of 5, 10 and 50 ms.
 const RELEASE_ERROR_BOUNDS_S: [f64; 11] = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.25, 1.0];
-/// Bounds of the histogram of how long a change takes to be seen; the goal is half a second for 99 of 100.
-const VISIBLE_BOUNDS_S: [f64; 12] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 1.0, 5.0];
-/// Bounds of the task time histogram.
+/// Buckets of the registry propagation latency histogram. The target is 500 ms at the 99th percentile.
+const PROPAGATION_BOUNDS_S: [f64; 12] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.15, 0.2, 0.3, 0.4, 0.5, 1.0, 5.0];
+/// Buckets of the task duration histogram.
 const TASK_BOUNDS_S: [f64; 10] = [0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 60.0];
 
-/// A metric that can't be made or written; a defect of the program.
+/// A metric could not be registered or encoded. This indicates a bug.
 #[derive(Debug, thiserror::Error)]
 #[error("metrics: {0}")]
 pub struct MetricError(String);
@@ -31,16 +31,16 @@ impl From<prometheus::Error> for MetricError {
     }
 }
 
-/// How a task ended, as a label.
+/// The outcome of a task, used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TaskOutcome {
-    /// It came to its end.
+    /// The task ran to completion.
     Completed,
-    /// It ended with its own failure code.
+    /// The task returned a failure code.
     Failed,
-    /// It was refused before it ran.
+    /// The task was refused before it ran.
     Refused,
-    /// It was stopped at a limit, trapped or was cancelled.
+    /// The task hit a limit, trapped or was cancelled.
     Stopped,
 }
 
@@ -55,50 +55,50 @@ impl TaskOutcome {
     }
 }
 
-/// Everything the node counts. Clones share the same numbers.
+/// All metrics of a node. Clones share the same values.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     registry: Registry,
-    /// Blocks that became final here.
+    /// Number of blocks finalised on this node.
     pub blocks_final: IntCounter,
     /// Height of the last final block.
     pub final_height: IntGauge,
-    /// Transactions executed in final blocks.
+    /// Number of transactions executed in final blocks.
     pub transactions_final: IntCounter,
-    /// Transactions refused, by this node or in a block.
+    /// Number of transactions rejected, either by this node or during block execution.
     pub transactions_refused: IntCounter,
-    /// What fell due on the ledger and could not be done.
+    /// Number of failed scheduled ledger actions.
     pub due_failed: IntCounter,
-    /// Transactions waiting to be ordered.
+    /// Number of transactions in the mempool.
     pub pool_transactions: IntGauge,
-    /// Pieces of evidence against validators that are kept here.
+    /// Number of stored pieces of evidence against validators.
     pub evidence_kept: IntGauge,
-    /// Of these, those that the ledger has not punished.
+    /// Number of stored pieces of evidence that have not yet led to a penalty.
     pub evidence_unsettled: IntGauge,
-    /// Evidence this node brought before the ledger.
+    /// Number of pieces of evidence submitted to the ledger by this node.
     pub evidence_submitted: IntCounter,
-    /// How others behave, as far as this node sees it.
-    pub conduct: ConductMetrics,
-    /// Chunks of snapshots given to others.
+    /// Misbehaviour counters.
+    pub conduct: MisbehaviourMetrics,
+    /// Number of snapshot chunks served to other nodes.
     pub sync_chunks_served: IntCounter,
-    /// What this node does for the ledger by itself.
-    pub duties: DutyMetrics,
+    /// Background job metrics.
+    pub duties: BackgroundJobMetrics,
     pub health: HealthMetrics,
-    /// Connected peers.
+    /// Number of connected peers.
     pub peers: IntGauge,
-    /// Agents hosted here.
+    /// Number of agents hosted by this node.
     pub agents: IntGauge,
-    /// Events this node orchestrated.
+    /// Number of events orchestrated by this node.
     pub cascades: IntCounter,
-    /// Beats sent or folded by this node.
+    /// Number of heartbeat batches sent or aggregated by this node.
     pub beats: IntCounter,
-    /// Freeze orders applied here.
+    /// Number of freeze commands applied on this node.
     pub freezes: IntCounter,
-    /// Scopes frozen now.
+    /// Number of currently frozen scopes.
     pub frozen_scopes: IntGauge,
-    /// Free room on the disk of the data directory.
+    /// Free disk space for the data directory, in bytes.
     pub disk_free_bytes: IntGauge,
-    /// 1 while nothing is written for want of room.
+    /// 1 while the node is read-only because of low disk space.
     pub disk_read_only: IntGauge,
     task_s: Histogram,
     task_energy_j: Counter,
@@ -116,122 +116,123 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// All metrics, at zero.
+    /// Creates and registers all metrics.
     ///
     /// # Errors
-    /// [`MetricError`] if two had one name; a test rules that out.
+    /// Returns [`MetricError`] if two metrics have the same name, which a test rules out.
     pub fn new() -> Result<Self, MetricError> {
         let registry = registry_of_process()?;
         let r = &registry;
         Ok(Self {
-            blocks_final: counter(r, "mesh30k_ledger_blocks_final_total", "Blocks that became final here.")?,
+            blocks_final: counter(r, "mesh30k_ledger_blocks_final_total", "Blocks finalised on this node.")?,
             final_height: gauge(r, "mesh30k_ledger_final_height", "Height of the last final block.")?,
             transactions_final: counter(r, "mesh30k_ledger_transactions_final_total", "Transactions in final blocks.")?,
             transactions_refused: counter(r, "mesh30k_ledger_transactions_refused_total", "Transactions refused.")?,
-            due_failed: counter(r, "mesh30k_ledger_due_failed_total", "What fell due and failed: a defect.")?,
-            pool_transactions: gauge(r, "mesh30k_ledger_pool_transactions", "Transactions waiting to be ordered.")?,
-            evidence_kept: gauge(r, "mesh30k_evidence_kept", "Pieces of evidence against validators kept here.")?,
+            due_failed: counter(r, "mesh30k_ledger_due_failed_total", "Failed scheduled ledger actions (a bug).")?,
+            pool_transactions: gauge(r, "mesh30k_ledger_mempool_transactions", "Transactions in the mempool.")?,
+            evidence_kept: gauge(r, "mesh30k_evidence_stored", "Stored pieces of evidence against validators.")?,
             evidence_unsettled: gauge(
                 r,
                 "mesh30k_evidence_unsettled",
-                "Of the evidence kept here, what the ledger has not punished.",
+                "Stored evidence whose offender the ledger has not penalised yet.",
             )?,
             evidence_submitted: counter(r, "mesh30k_evidence_submitted_total", "Evidence sent to the ledger.")?,
-            conduct: ConductMetrics::new(r)?,
-            sync_chunks_served: counter(r, "mesh30k_sync_chunks_served_total", "Chunks of snapshots given to others.")?,
-            duties: DutyMetrics::new(r)?,
+            conduct: MisbehaviourMetrics::new(r)?,
+            sync_chunks_served: counter(r, "mesh30k_sync_chunks_served_total", "Snapshot chunks served to peers.")?,
+            duties: BackgroundJobMetrics::new(r)?,
             health: HealthMetrics::new(r)?,
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
             agents: gauge(r, "mesh30k_agents_hosted", "Agents hosted by this node.")?,
             cascades: counter(r, "mesh30k_arrival_cascades_total", "Events this node orchestrated.")?,
-            beats: counter(r, "mesh30k_registry_beats_total", "Heartbeat batches sent or folded.")?,
-            freezes: counter(r, "mesh30k_freeze_orders_total", "Freeze orders applied.")?,
-            frozen_scopes: gauge(r, "mesh30k_freeze_scopes", "Scopes frozen now.")?,
-            disk_free_bytes: gauge(r, "mesh30k_disk_free_bytes", "Free room on the disk of the data directory.")?,
-            disk_read_only: gauge(r, "mesh30k_disk_read_only", "1 while nothing is written for want of room.")?,
+            beats: counter(r, "mesh30k_registry_heartbeats_total", "Heartbeat batches sent or aggregated.")?,
+            freezes: counter(r, "mesh30k_freeze_commands_total", "Freeze commands applied.")?,
+            frozen_scopes: gauge(r, "mesh30k_freeze_scopes", "Scopes currently frozen.")?,
+            disk_free_bytes: gauge(r, "mesh30k_disk_free_bytes", "Free space on the disk of the data directory.")?,
+            disk_read_only: gauge(r, "mesh30k_disk_read_only", "1 while read-only because of low disk space.")?,
             task_s: histogram(r, "mesh30k_task_duration_seconds", "Wall time of a task.", &TASK_BOUNDS_S)?,
             task_energy_j: fractions(
                 r,
                 "mesh30k_task_energy_joules_total",
-                "Energy of tasks run here, as receipts state it.",
+                "Energy used by tasks on this node, as stated in receipts.",
             )?,
             release_error_s: histogram(
                 r,
                 "mesh30k_arrival_release_error_seconds",
-                "Distance of an agent's release from T, without its sign, as this node could estimate it.",
+                "Estimated absolute difference between an agent's release time and the event's target time.",
                 &RELEASE_ERROR_BOUNDS_S,
             )?,
             visible_s: histogram(
                 r,
                 "mesh30k_registry_visible_seconds",
-                "From when a host said how its agents fare until this node's registry showed it, in sectors kept here.",
-                &VISIBLE_BOUNDS_S,
+                "Latency from a host's agent report to its visibility in this node's registry, for replicated \
+                 sectors.",
+                &PROPAGATION_BOUNDS_S,
             )?,
             conflicts: counter(r, "mesh30k_arrival_conflicts_total", "Agents that answered CONFLICT.")?,
-            drops: counters(r, "mesh30k_queue_dropped_total", "Messages dropped at a full queue.", "queue")?,
+            drops: counters(r, "mesh30k_queue_dropped_total", "Messages dropped because a queue was full.", "queue")?,
             refusals: counters(
                 r,
                 "mesh30k_arrival_refused_total",
-                "Messages of the event tree refused or not sent here.",
+                "Event delivery messages that this node refused or did not send.",
                 "reason",
             )?,
             faults: gauges(
                 r,
                 "mesh30k_arrival_faults",
-                "What the leads, parents and agents that run here now have refused or noticed.",
+                "Event delivery faults detected by the state machines currently running on this node, by kind.",
                 "kind",
             )?,
             unresolved: gauges(r, "mesh30k_conflict_unresolved", "Open conflicts, and agents in quarantine.", "state")?,
-            sync_chunks: counters(r, "mesh30k_sync_chunks_total", "Chunks asked for, by what came of it.", "outcome")?,
-            tasks: counters(r, "mesh30k_task_runs_total", "Tasks by how they ended.", "outcome")?,
-            targets_met: gauges(r, "mesh30k_target_met", "1 where a key figure meets its target.", "figure")?,
-            leads: gauges(r, "mesh30k_lead_roles", "Groups and clusters this node leads.", "role")?,
+            sync_chunks: counters(r, "mesh30k_sync_chunks_total", "Snapshot chunk requests, by outcome.", "outcome")?,
+            tasks: counters(r, "mesh30k_task_runs_total", "Task runs, by outcome.", "outcome")?,
+            targets_met: gauges(r, "mesh30k_slo_met", "1 if the SLI meets its SLO target.", "sli")?,
+            leads: gauges(r, "mesh30k_lead_roles", "Raft groups and clusters that this node leads.", "role")?,
             registry,
         })
     }
 
-    /// Notes how far from T an agent released, microseconds (early is negative).
+    /// Records an agent's release time relative to the event's target time, in microseconds (negative is early).
     pub fn observe_release(&self, error_us: i64) {
-        // Distances are far below 2^53, where f64 is exact.
+        // The value is far below 2^53, so the conversion to f64 is exact.
         self.release_error_s.observe(error_us.unsigned_abs() as f64 / 1e6);
     }
 
-    /// Notes how long a change of the registry took to be seen here, microseconds.
+    /// Records how long a registry change took to become visible on this node, in microseconds.
     pub fn observe_visible(&self, after_us: i64) {
         self.visible_s.observe(after_us.max(0) as f64 / 1e6);
     }
 
-    /// Notes an agent that answered CONFLICT.
+    /// Counts agents that answered CONFLICT.
     pub fn count_conflicts(&self, number: u64) {
         self.conflicts.inc_by(number);
     }
 
-    /// Notes messages dropped at a full queue; `queue` is a constant of the program, never input.
+    /// Counts messages dropped because a queue was full. `queue` must be a constant, to bound label cardinality.
     pub fn count_drops(&self, queue: &'static str, number: u64) {
         self.drops.with_label_values(&[queue]).inc_by(number);
     }
 
-    /// Notes a refused message of the event tree; `reason` is a constant of the program, never input.
+    /// Counts a refused event delivery message. `reason` must be a constant, to bound label cardinality.
     pub fn count_refusal(&self, reason: &'static str) {
         self.refusals.with_label_values(&[reason]).inc();
     }
 
-    /// Sets how often the machines of the event tree noticed something; `kind` is a constant of the program.
+    /// Sets the number of detected event delivery faults of one kind. `kind` must be a constant.
     pub fn set_faults(&self, kind: &'static str, number: u64) {
         self.faults.with_label_values(&[kind]).set(i64::try_from(number).unwrap_or(i64::MAX));
     }
 
-    /// Notes what came of asking for a chunk of a snapshot.
+    /// Counts the outcome of a snapshot chunk request.
     pub fn count_chunk(&self, outcome: ChunkOutcome) {
         self.sync_chunks.with_label_values(&[outcome.label()]).inc();
     }
 
-    /// Notes chunks that did not come in time; they may come yet.
+    /// Counts chunk requests that timed out. The chunks may still arrive.
     pub fn count_late_chunks(&self, number: usize) {
         self.sync_chunks.with_label_values(&["late"]).inc_by(number as u64);
     }
 
-    /// Notes a task that is over.
+    /// Records a finished task.
     pub fn count_task(&self, outcome: TaskOutcome, wall_us: u64, energy_mj: u64) {
         self.tasks.with_label_values(&[outcome.label()]).inc();
         if outcome != TaskOutcome::Refused {
@@ -240,36 +241,36 @@ impl Metrics {
         }
     }
 
-    /// Sets how many conflicts of the mesh wait for a person, how many of them are urgent, and how many agents are in quarantine.
+    /// Sets the mesh-wide numbers of open conflicts, urgent conflicts and quarantined agents.
     pub fn set_conflicts(&self, open: u32, urgent: u32, quarantined: u32) {
         for (state, number) in [("open", open), ("urgent", urgent), ("quarantined", quarantined)] {
             self.unresolved.with_label_values(&[state]).set(number.into());
         }
     }
 
-    /// Notes the verdict on a key figure; without one it has no series.
-    pub fn set_target_met(&self, figure: &str, met: Option<bool>) {
+    /// Sets whether an SLI meets its target. `None` removes the series.
+    pub fn set_target_met(&self, sli: &str, met: Option<bool>) {
         match met {
-            Some(met) => self.targets_met.with_label_values(&[figure]).set(met.into()),
-            None => drop(self.targets_met.remove_label_values(&[figure])),
+            Some(met) => self.targets_met.with_label_values(&[sli]).set(met.into()),
+            None => drop(self.targets_met.remove_label_values(&[sli])),
         }
     }
 
-    /// Sets how many groups or clusters this node leads; `role` is a constant of the program ("validator", "coordinator",
-    /// "lead").
+    /// Sets the number of Raft groups or clusters that this node leads. `role` must be a constant: "validator",
+    /// "coordinator" or "lead".
     pub fn set_leads(&self, role: &'static str, number: i64) {
         self.leads.with_label_values(&[role]).set(number);
     }
 
-    /// The text of all metrics: the node's own first, then another registry's (libp2p's) if given.
+    /// Encodes the node's metrics in the Prometheus text format, followed by those of `other` (libp2p's registry).
     ///
     /// # Errors
-    /// [`MetricError`] if a registry can't be written.
+    /// Returns [`MetricError`] if a registry cannot be encoded.
     pub fn encode(&self, other: Option<&prometheus_client::registry::Registry>) -> Result<String, MetricError> {
         let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
         if let Some(other) = other {
             let mut open_metrics = String::new();
-            // This half of the encoder leaves out "# EOF", which the older text format does not know.
+            // `encode_registry` omits the "# EOF" marker, which the Prometheus text format does not have.
             prometheus_client::encoding::text::encode_registry(&mut open_metrics, other)
                 .map_err(|error| MetricError(error.to_string()))?;
             text.extend(open_metrics.split("# HELP ").skip(1).map(in_text_format));
@@ -278,8 +279,10 @@ impl Metrics {
     }
 }
 
-/// One family of OpenMetrics, from its name on. That format declares a counter without the `_total` of its samples, which in the
-/// older one leaves them without type and help.
+/// Converts one OpenMetrics family to the Prometheus text format. `family` must start at the metric name.
+///
+/// OpenMetrics omits the `_total` suffix when it declares a counter. This function adds the suffix, because Prometheus
+/// would otherwise not match the samples to their type and help.
 fn in_text_format(family: &str) -> String {
     let (name, rest) = family.split_once(' ').unwrap_or_default();
     match rest.split_once(&format!("# TYPE {name} counter\n")) {
@@ -288,7 +291,7 @@ fn in_text_format(family: &str) -> String {
     }
 }
 
-/// With what is counted wherever in the process it happens.
+/// Creates a registry that contains the process-wide metrics.
 fn registry_of_process() -> Result<Registry, MetricError> {
     let registry = Registry::new();
     registry.register(Box::new(supervise::PANICS.clone()))?;
@@ -337,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_holds_both_registries_and_no_end_mark() {
+    fn output_has_both_registries_and_no_eof_marker() {
         let metrics = Metrics::new().unwrap();
         metrics.blocks_final.inc_by(3);
         metrics.observe_release(-7_000);
@@ -371,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn names_follow_the_rule() {
+    fn metric_names_and_help_follow_convention() {
         let metrics = Metrics::new().unwrap();
         metrics.count_drops("event", 0);
         metrics.set_leads("lead", 2);

@@ -1,13 +1,13 @@
-//! What a node says about itself: logs and metrics.
+//! Telemetry: logs and Prometheus metrics.
 
-mod conduct;
 mod duties;
 mod health;
 mod logs;
 mod metrics;
+mod misbehaviour;
 
-pub use conduct::ConductMetrics;
-pub use duties::DutyMetrics;
+pub use duties::BackgroundJobMetrics;
 pub use health::HealthMetrics;
-pub use logs::{LogError, LogFormat, LogSettings, init};
+pub use logs::{LogError, LogFormat, LogSettings, init, subscriber};
 pub use metrics::{CONTENT_TYPE, MetricError, Metrics, TaskOutcome};
+pub use misbehaviour::MisbehaviourMetrics;

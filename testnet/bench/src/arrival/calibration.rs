@@ -1,4 +1,4 @@
-//! Whether what was promised with probability p was kept in a share p of all cases.
+//! Calibration: checks that the observed on-time rate matches the target probability p.
 
 use mesh30k_sim::Scenario;
 use serde::Serialize;
@@ -7,36 +7,37 @@ use super::jobs::{ArrivalBench, Job};
 use super::median::median;
 use super::runner::Results;
 
-/// One run at one wanted p.
+/// The result of one run at one target probability p.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CalibrationRun {
     pub seed: u64,
-    /// Slots whose lead gave the work the time in which it is done with probability p.
+    /// Number of slots that were planned to finish on time with probability p. A slot is one agent's work in one event.
     pub promised: u64,
-    /// Of those, the ones in which it was.
+    /// Number of `promised` slots that finished on time.
     pub kept: u64,
 }
 
-/// All runs at one wanted p in one scenario.
+/// The results of all runs at one target probability in one scenario.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct CalibrationPoint {
     pub scenario: String,
-    /// p.
+    /// The target probability p.
     pub wanted: f64,
-    /// Median of the runs' shares that were kept; null when nothing was promised.
+    /// Median over the runs of `kept / promised`; null if `promised` is zero in every run.
     pub kept: Option<f64>,
     pub runs: Vec<CalibrationRun>,
 }
 
 impl CalibrationPoint {
-    /// How far the share kept is from the wanted one, in points of a hundred; positive when more was kept than promised.
+    /// Returns the observed fraction minus the target, in percentage points. Positive means the plans were too
+    /// cautious.
     #[must_use]
     pub fn off_points(&self) -> Option<f64> {
         self.kept.map(|kept| (kept - self.wanted) * 100.0)
     }
 }
 
-/// The curve of every calibrated scenario.
+/// Returns the calibration curve: one point per scenario and target probability.
 pub(super) fn curve(bench: &ArrivalBench, results: &Results) -> Vec<CalibrationPoint> {
     let mut points = Vec::new();
     for scenario in bench.calibrated() {

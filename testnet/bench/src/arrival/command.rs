@@ -1,41 +1,43 @@
-//! `bench arrival`: every strategy in every scenario, several seeds; what came of it as tables, figures and files.
+//! The `bench arrival` command: runs every strategy in every scenario with several seeds, then prints tables and writes
+//! charts and data files.
 
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
-use mesh30k_sim::{Scenario, SimConfig, StrategyKind};
+use anyhow::Result;
+use indicatif::ProgressBar;
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{Scenario, SimConfig};
 use mesh30k_terminal::{Console, grouped};
 
 use crate::arrival::{ArrivalBench, ArrivalReport, Progress, Table, run_bench, tables, write_all};
 use crate::tools::now;
-use anyhow::Result;
-use indicatif::ProgressBar;
 
-/// What `bench arrival` was asked for.
+/// Options of `bench arrival`.
 #[derive(Clone, Debug)]
 pub struct ArrivalOptions {
     pub agents: u32,
-    /// Events of a run.
+    /// Number of events per run.
     pub waves: u32,
-    /// Runs, of which the median counts.
+    /// Number of runs; the median is reported.
     pub runs: u32,
     /// Seed of the first run.
     pub seed: u64,
-    /// Scenarios; empty for the usual ones.
+    /// Scenarios to run; empty selects the defaults.
     pub scenarios: Vec<Scenario>,
-    /// Strategies; empty for all.
+    /// Strategies to compare; empty selects all.
     pub strategies: Vec<StrategyKind>,
-    /// Wanted probabilities of the calibration; empty for none.
+    /// Target probabilities for calibration; empty skips calibration.
     pub calibration: Vec<f64>,
-    /// Whether cascades at once are measured.
+    /// Whether to measure the latency of immediate cascades, which have no target time.
     pub cascades: bool,
-    /// Runs at once; none for one a core.
+    /// Number of parallel runs; `None` means one per core.
     pub threads: Option<usize>,
-    /// Where everything goes.
+    /// Output directory.
     pub out: PathBuf,
-    /// Text to standard error; the last line of standard output is the report as one JSON object.
+    /// Whether to print the report as JSON on the last line of stdout. Text output then goes to stderr.
     pub json: bool,
 }
 
@@ -52,23 +54,25 @@ impl ArrivalOptions {
     }
 }
 
-/// Measures, prints and writes.
+/// Runs the benchmark, prints the tables and writes the output files.
 ///
 /// # Errors
-/// Options that cannot be meant, a folder that cannot be written. A goal that is not met is a finding, not an error.
+/// Fails if the options are invalid or the output directory is not writable. A missed goal is reported, but is not an
+/// error.
 pub fn run(options: &ArrivalOptions) -> Result<()> {
     let bench = options.bench();
     let console = Console::new(options.json);
-    console.heading("Arrival, measured");
+    console.heading("Arrival benchmark");
     console.text(&format!(
-        "{} agents, {} events a run, {} runs of every strategy in every scenario, on the same events, paths and faults. \
-         Finished runs lie in {}/runs: a bench that is stopped goes on from there.",
+        "{} agents, {} events per run, {} runs of each strategy in each scenario, with identical events, \
+         network paths and faults. Completed runs are saved in {}/runs, so an interrupted benchmark can \
+         resume.",
         grouped(u64::from(options.agents)),
         options.waves,
         options.runs,
         options.out.display()
     ));
-    let watch = Mutex::new(Watch::new());
+    let watch = Mutex::new(ProgressPrinter::new());
     let report = run_bench(&bench, &options.out, &|progress| {
         if let Ok(mut watch) = watch.lock() {
             watch.see(&console, progress);
@@ -94,25 +98,26 @@ fn show(console: &Console, report: &ArrivalReport) {
         let headings: Vec<&str> = headings.iter().map(String::as_str).collect();
         console.table(&headings, &right, rows);
     }
-    for breach in report.breaches() {
+    for breach in report.violations() {
         console.verdict(&[breach]);
     }
-    console.heading("Written");
+    console.heading("Output files");
 }
 
-/// Tells how far a bench is.
-struct Watch {
+/// Prints the benchmark's progress.
+struct ProgressPrinter {
     bar: ProgressBar,
     began: Instant,
     runs: usize,
     over: usize,
-    /// Events of all runs, of those that were there, and of those counted now.
+    /// Total number of events. Of these, `found` were loaded from saved runs and `counted` were simulated by this
+    /// process.
     events: u64,
     found: u64,
     counted: u64,
 }
 
-impl Watch {
+impl ProgressPrinter {
     fn new() -> Self {
         Self { bar: ProgressBar::hidden(), began: now(), runs: 0, over: 0, events: 0, found: 0, counted: 0 }
     }
@@ -140,22 +145,22 @@ impl Watch {
                     format!(": {:.3} % within ±10 ms", (hit * 100_000 / of) as f64 / 1_000.0)
                 });
                 let line = format!("  run {} of {}, {job}{share}{}", self.over, self.runs, self.left());
-                // Above the bar, where there is one.
+                // Print above the progress bar, if one is shown.
                 self.bar.suspend(|| console.line(&line));
             }
         }
     }
 
-    /// Of the runs that are not there yet, by the pace so far: strategies differ, so it is a rough figure.
+    /// Formats the elapsed and remaining time. The estimate is rough, because strategies run at different speeds.
     fn left(&self) -> String {
         let spent = now().saturating_duration_since(self.began);
         let to_go = self.events.saturating_sub(self.found + self.counted);
         let left_s = spent.as_secs_f64() * to_go as f64 / self.counted.max(1) as f64;
-        format!("; {} gone, about {} to go", clock(spent), clock(Duration::from_secs_f64(left_s.min(1e6))))
+        format!("; {} elapsed, about {} remaining", clock(spent), clock(Duration::from_secs_f64(left_s.min(1e6))))
     }
 }
 
-/// Hours and minutes, or minutes and seconds.
+/// Formats a duration as hours and minutes, or as minutes and seconds.
 fn clock(span: Duration) -> String {
     let seconds = span.as_secs();
     if seconds >= 3_600 {
@@ -186,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn options_left_out_are_the_usual_ones() {
+    fn omitted_options_use_defaults() {
         let bench = options().bench();
         assert_eq!(bench.scenarios, ArrivalBench::of_size(300).scenarios);
         assert_eq!((bench.strategies, bench.base.seed), (vec![StrategyKind::Hold], 7));
@@ -195,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_told_as_people_tell_them() {
+    fn formats_durations_in_minutes_or_hours() {
         assert_eq!(clock(Duration::from_secs(125)), "2:05 min");
         assert_eq!(clock(Duration::from_secs(3_600 * 3 + 61)), "3 h 01 min");
     }

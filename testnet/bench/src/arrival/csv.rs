@@ -1,4 +1,4 @@
-//! One line for every scenario, run, strategy and class.
+//! CSV output with one line per scenario, run, strategy and agent class.
 
 use mesh30k_sim::Counts;
 
@@ -7,7 +7,7 @@ use super::report::{ArrivalReport, Row, Run};
 const HEADING: &str = "scenario,run,seed,strategy,target_p,class,enrolled,within_2ms,within_5ms,within_10ms,within_50ms,\
                        within_250ms,released,armed_by_t,promised,kept";
 
-/// The counts of all runs.
+/// Returns the counts of all runs as CSV.
 pub(super) fn csv(report: &ArrivalReport) -> String {
     let lines = report.rows.iter().flat_map(|row| {
         row.runs.iter().zip(1..).flat_map(move |(run, number)| {
@@ -19,7 +19,7 @@ pub(super) fn csv(report: &ArrivalReport) -> String {
 
 fn line(row: &Row, run: &Run, number: u32, class: &str, counts: &Counts) -> String {
     let c = counts;
-    let figures = [
+    let samples = [
         c.enrolled,
         c.within_2ms,
         c.within_5ms,
@@ -31,6 +31,6 @@ fn line(row: &Row, run: &Run, number: u32, class: &str, counts: &Counts) -> Stri
         c.promised,
         c.kept,
     ];
-    let figures = figures.map(|figure| figure.to_string()).join(",");
-    format!("{},{number},{},{},{},{class},{figures}", row.scenario, run.seed, row.strategy, row.target_p)
+    let samples = samples.map(|value| value.to_string()).join(",");
+    format!("{},{number},{},{},{},{class},{samples}", row.scenario, run.seed, row.strategy, row.target_p)
 }

@@ -1,62 +1,63 @@
-//! What was to be reached, beside what was.
+//! Performance goals, compared with the measured values.
 
-use mesh30k_sim::{Scenario, StrategyKind};
+use mesh30k_sim::Scenario;
+use mesh30k_sim::StrategyKind;
 use serde::Serialize;
 
 use super::report::{ArrivalReport, Medians};
 
-/// How a figure is read.
+/// The unit of a measured value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unit {
-    /// A share of a whole, between 0 and 1.
+    /// A fraction between 0 and 1.
     Share,
     Ms,
-    /// Points of a hundred.
+    /// Percentage points.
     Points,
     Count,
 }
 
-/// What a figure has to be.
+/// The bound that a measured value must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bound {
-    /// This or more.
+    /// Inclusive lower bound.
     AtLeast(f64),
-    /// This or less.
+    /// Inclusive upper bound.
     AtMost(f64),
 }
 
-/// A figure with the bound it has to keep.
+/// A measured value and its required bound.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Goal {
-    /// Where; empty for all of them.
+    /// The scenario; empty if the goal applies to all scenarios.
     pub scenario: String,
     pub what: String,
     pub bound: Bound,
-    /// How figure and bound are read.
+    /// Unit of the value and the bound.
     pub unit: Unit,
-    /// What it is, a median of the runs; null when it was not measured.
-    pub figure: Option<f64>,
-    /// Whether it is reached; null when it was not measured.
+    /// The measured value (median of the runs); null if not measured.
+    pub value: Option<f64>,
+    /// Whether the goal is met; null if not measured.
     pub met: Option<bool>,
-    /// Beyond what has to be reached.
+    /// True for a stretch goal, which is not required.
     pub aim: bool,
 }
 
 impl Goal {
     fn new(scenario: Option<Scenario>, what: &str, bound: Bound, unit: Unit, figure: Option<f64>) -> Self {
-        // A figure that is the bound but for the last bits of its arithmetic is the bound.
+        // Tolerate floating-point rounding at the bound.
         const SLACK: f64 = 1e-9;
         let met = figure.map(|figure| match bound {
             Bound::AtLeast(least) => figure >= least - SLACK,
             Bound::AtMost(most) => figure <= most + SLACK,
         });
         let scenario = scenario.map_or_else(String::new, |scenario| scenario.to_string());
-        Self { scenario, what: what.to_owned(), bound, unit, figure, met, aim: false }
+        Self { scenario, what: what.to_owned(), bound, unit, value: figure, met, aim: false }
     }
 
-    /// Measured, and beyond all measure where there is no figure.
+    /// Marks the goal as attempted. A missing value then counts as a failure.
     fn measured(self) -> Self {
         Self { met: Some(self.met.unwrap_or(false)), ..self }
     }
@@ -66,19 +67,19 @@ impl Goal {
     }
 }
 
-/// All goals that the figures of a bench can be held against.
+/// Evaluates all goals against a report.
 pub(super) fn goals(report: &ArrivalReport) -> Vec<Goal> {
     let mut goals = Vec::new();
     goals.extend(precision(report));
     goals.extend(calibration(report));
-    goals.extend(under_fire(report));
+    goals.extend(under_faults(report));
     goals.extend(cascades(report));
-    let breaches = report.breaches().len() as f64;
-    goals.push(Goal::new(None, "breaches of the five rules", Bound::AtMost(0.0), Unit::Count, Some(breaches)));
+    let violations = report.violations().len() as f64;
+    goals.push(Goal::new(None, "violations of the five invariants", Bound::AtMost(0.0), Unit::Count, Some(violations)));
     goals
 }
 
-/// The medians of the best strategy in a scenario.
+/// Returns the medians of the best strategy in a scenario.
 fn ours(report: &ArrivalReport, scenario: Scenario) -> Option<Medians> {
     report.row(scenario, StrategyKind::HoldHedge).map(|row| row.median)
 }
@@ -101,7 +102,7 @@ fn precision(report: &ArrivalReport) -> Vec<Goal> {
         share(report, mixed, "within ±5 ms", 0.994, |m| m.within_5ms),
         share(report, mixed, "within ±50 ms", 0.999_9, |m| m.within_50ms),
         ms("median error", 1.0, &|m| m.median_abs_us),
-        ms("width that holds 95 %", 5.0, &|m| m.width95_us).aim(),
+        ms("width of the 95 % interval", 5.0, &|m| m.width95_us).aim(),
         share(report, mixed, "within ±10 ms", 0.999, |m| m.within_10ms).aim(),
         share(report, replayed, "within ±10 ms", 0.995, |m| m.within_10ms),
         share(report, replayed, "within ±5 ms", 0.985, |m| m.within_5ms),
@@ -109,14 +110,15 @@ fn precision(report: &ArrivalReport) -> Vec<Goal> {
     ]
 }
 
-/// Within 0.2 points at p = 0.99 and 0.999 in both scenarios; a tenth at the latter is the aim.
+/// Returns the calibration goals for the mixed and replayed scenarios. At target probabilities 0.99 and 0.999, the
+/// observed fraction must be within 0.2 percentage points of the target. The stretch goal at 0.999 is 0.1 points.
 fn calibration(report: &ArrivalReport) -> Vec<Goal> {
     let mut goals = Vec::new();
     for scenario in [Scenario::Mixed, Scenario::Replayed] {
         for (wanted, most, is_aim) in [(0.99, 0.2, false), (0.999, 0.2, false), (0.999, 0.1, true)] {
             let is_it = |p: &&super::CalibrationPoint| p.scenario == scenario.to_string() && p.wanted == wanted;
             let off = report.calibration.iter().find(is_it).and_then(|point| point.off_points());
-            let what = format!("calibration at p = {wanted}, off by");
+            let what = format!("calibration error at p = {wanted}");
             let goal = Goal::new(Some(scenario), &what, Bound::AtMost(most), Unit::Points, off.map(f64::abs));
             goals.push(if is_aim { goal.aim() } else { goal });
         }
@@ -124,18 +126,18 @@ fn calibration(report: &ArrivalReport) -> Vec<Goal> {
     goals
 }
 
-/// Liars, a sudden slow-down, a coordinator that dies before T.
-fn under_fire(report: &ArrivalReport) -> Vec<Goal> {
+/// Returns the goals under faults: dishonest cluster leads, a sudden slowdown, and a coordinator crash before T.
+fn under_faults(report: &ArrivalReport) -> Vec<Goal> {
     let (slowdown, killed) = (Scenario::Slowdown, Scenario::CoordinatorKilled);
     let usual = ours(report, Scenario::Mixed);
     let lost = usual.zip(ours(report, killed)).map(|(usual, killed)| (usual.within_10ms - killed.within_10ms) * 100.0);
-    let what = "±10 ms lost against mixed, same seeds";
+    let what = "drop in ±10 ms rate vs. mixed, same seeds";
     vec![
         share(report, Scenario::Liars, "within ±50 ms", 0.995, |m| m.within_50ms),
         share(report, slowdown, "next five events within ±50 ms", 0.99, |m| m.after_change_50ms),
         share(report, slowdown, "next five events within ±10 ms", 0.99, |m| m.after_change_10ms).aim(),
         Goal::new(Some(killed), what, Bound::AtMost(0.1), Unit::Points, lost),
-        share(report, killed, "releases acked by the buddy", 0.999, |m| m.acked_of_released),
+        share(report, killed, "releases acked by the backup coordinator", 0.999, |m| m.acked_of_released),
     ]
 }
 
@@ -145,9 +147,9 @@ fn cascades(report: &ArrivalReport) -> Vec<Goal> {
     let goal =
         |what: &str, most: f64, figure| Goal::new(None, what, Bound::AtMost(most), Unit::Ms, figure).measured().aim();
     vec![
-        goal("cascade at once, delivery p95", 160.0, ms(cascades.delivery.p95_us)),
-        goal("cascade at once, delivery p99.9", 400.0, ms(cascades.delivery.p999_us)),
-        goal("cascade at once, empty, there and back p95", 320.0, ms(cascades.round_trip.p95_us)),
+        goal("immediate cascade, delivery p95", 160.0, ms(cascades.delivery.p95_us)),
+        goal("immediate cascade, delivery p99.9", 400.0, ms(cascades.delivery.p999_us)),
+        goal("immediate cascade, no work, round trip p95", 320.0, ms(cascades.round_trip.p95_us)),
     ]
 }
 
@@ -156,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_goal_is_met_at_its_bound_and_not_beside_it() {
+    fn goal_bounds_are_inclusive() {
         let met = |bound, figure| Goal::new(None, "", bound, Unit::Share, figure).met;
         assert_eq!(met(Bound::AtLeast(0.998), Some(0.998)), Some(true));
         assert_eq!(met(Bound::AtLeast(0.998), Some(0.997_999)), Some(false));

@@ -1,51 +1,52 @@
-//! What a bench consists of: runs that know nothing of each other.
+//! Splits a benchmark into independent runs.
 
 use std::fmt;
 
-use mesh30k_sim::{Scenario, SimConfig, StrategyKind};
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{Scenario, SimConfig};
 
 use super::BenchError;
 
-/// Most runs of one bench.
+/// Maximum value of `runs`.
 pub(super) const MAX_RUNS: u32 = 100;
-/// Cascades in a run of them, at most.
+/// Maximum number of cascades in a cascade run.
 const MAX_CASCADES: u32 = 20;
 
-/// A bench. The same arguments give the same report.
+/// Configuration of an arrival benchmark. The same configuration always gives the same report.
 #[derive(Clone, Debug)]
 pub struct ArrivalBench {
-    /// Size, number of events and the first seed; run k has the first seed plus k.
+    /// Mesh size, number of events and first seed. Run k uses the first seed plus k.
     pub base: SimConfig,
-    /// Scenarios, each with all strategies.
+    /// Scenarios to run, each with every strategy.
     pub scenarios: Vec<Scenario>,
-    /// Strategies, each on the same events.
+    /// Strategies to compare on identical events.
     pub strategies: Vec<StrategyKind>,
-    /// Runs, of which the median counts.
+    /// Number of runs; the median is reported.
     pub runs: u32,
-    /// Wanted probabilities at which calibration is measured, by `hold` without standbys, in the mixed and the replayed
-    /// scenario; empty for those of the strategies alone.
+    /// Target probabilities at which to measure calibration. Calibration uses the `hold` strategy in the mixed and
+    /// replayed scenarios. If the list is empty, each strategy runs only at its default probability.
     pub calibration: Vec<f64>,
-    /// Whether cascades at once are measured, too.
+    /// Whether to also measure the latency of immediate cascades.
     pub cascades: bool,
 }
 
-/// One run.
+/// One simulation run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Job {
-    /// A strategy on the events of a scenario.
+    /// One strategy in one scenario.
     Arrival {
         scenario: Scenario,
         seed: u64,
         kind: StrategyKind,
-        /// Wanted probability; none for the strategy's own.
+        /// Target probability; `None` uses the strategy's default.
         target_p: Option<f64>,
     },
-    /// Cascades at once in the mixed scenario.
+    /// Immediate cascades in the mixed scenario.
     Cascades { seed: u64 },
 }
 
 impl fmt::Display for Job {
-    /// Names its file, too.
+    /// Formats the job's name, which is also the name of its result file.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Arrival { scenario, seed, kind, target_p: None } => write!(f, "{scenario}-{seed}-{kind}"),
@@ -56,7 +57,7 @@ impl fmt::Display for Job {
 }
 
 impl ArrivalBench {
-    /// The usual bench of a mesh of this size.
+    /// Returns the default benchmark for a mesh of `agents` agents.
     #[must_use]
     pub fn of_size(agents: u32) -> Self {
         Self {
@@ -91,26 +92,28 @@ impl ArrivalBench {
         Ok(())
     }
 
-    /// Seeds of the runs.
+    /// Returns the seed of each run.
     #[must_use]
     pub fn seeds(&self) -> Vec<u64> {
         (0..u64::from(self.runs)).map(|run| self.base.seed.wrapping_add(run)).collect()
     }
 
-    /// The scenarios in which calibration is measured.
+    /// Returns the scenarios in which calibration is measured.
     pub(super) fn calibrated(&self) -> impl Iterator<Item = Scenario> + '_ {
         let is_calibrated = |s: &Scenario| matches!(s, Scenario::Mixed | Scenario::Replayed);
         self.scenarios.iter().copied().filter(is_calibrated)
     }
 
-    /// The job that measures calibration at `p`: the usual run of `hold`, where that is at this p.
+    /// Returns the job that measures calibration at target probability `p`. If `p` is the default for `hold`, this is
+    /// the regular `hold` job.
     pub(super) fn calibration_job(&self, scenario: Scenario, seed: u64, p: f64) -> Job {
         let kind = StrategyKind::Hold;
         let usual = self.strategies.contains(&kind) && p == kind.usual_p();
         Job::Arrival { scenario, seed, kind, target_p: (!usual).then_some(p) }
     }
 
-    /// All runs, a seed after the other, so that a bench that is stopped has whole seeds.
+    /// Returns all jobs, ordered by seed. If the benchmark is interrupted, the results for the earlier seeds are
+    /// complete.
     #[must_use]
     pub fn jobs(&self) -> Vec<Job> {
         let mut jobs: Vec<Job> = Vec::new();
@@ -121,7 +124,7 @@ impl ArrivalBench {
         };
         for seed in self.seeds() {
             for scenario in self.scenarios.iter().copied() {
-                // The longest first, so that threads end together.
+                // Schedule the slowest first, so that the threads finish at about the same time.
                 let kinds = self.strategies.iter().rev().copied();
                 kinds.for_each(|kind| add(Job::Arrival { scenario, seed, kind, target_p: None }));
             }
@@ -135,7 +138,7 @@ impl ArrivalBench {
         jobs
     }
 
-    /// What is simulated for a job.
+    /// Returns the simulator configuration for a job.
     pub(super) fn config(&self, job: &Job) -> SimConfig {
         let base = SimConfig { threads: 1, ..self.base.clone() };
         match *job {
@@ -148,7 +151,7 @@ impl ArrivalBench {
         }
     }
 
-    /// The command that makes this bench.
+    /// Returns the command line that reproduces this benchmark.
     #[must_use]
     pub fn command(&self, out: &str) -> String {
         let names = |names: Vec<String>| names.join(",");
@@ -179,10 +182,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_strategy_of_every_scenario_is_run_once_for_every_seed() {
+    fn each_combination_runs_once_per_seed() {
         let bench = ArrivalBench::of_size(300);
         let jobs = bench.jobs();
-        // Five scenarios of four strategies, four more wanted p in two of them (hold's own is run anyway), the cascades.
+        // Per seed: 5 scenarios × 4 strategies, 4 extra probabilities in 2 scenarios, and the cascades. The regular
+        // `hold` run covers the fifth probability.
         assert_eq!(jobs.len(), 5 * (5 * 4 + 2 * 4 + 1));
         let names: std::collections::BTreeSet<String> = jobs.iter().map(ToString::to_string).collect();
         assert_eq!(names.len(), jobs.len());
@@ -193,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused_by_name() {
+    fn invalid_option_is_named_in_error() {
         let usual = || ArrivalBench::of_size(300);
         assert!(matches!(ArrivalBench { runs: 0, ..usual() }.check(), Err(BenchError::Runs(0))));
         assert!(matches!(ArrivalBench { strategies: vec![], ..usual() }.check(), Err(BenchError::Empty("strategies"))));

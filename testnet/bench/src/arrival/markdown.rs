@@ -1,13 +1,14 @@
-//! The findings as a page of the book.
+//! Renders the results as Markdown for the documentation.
 
 use super::report::ArrivalReport;
 use super::tables::{Table, tables};
 
-/// The tables with the command that makes them.
+/// Renders all tables, preceded by the command that reproduces them.
 pub(super) fn markdown(report: &ArrivalReport) -> String {
     let mut page = format!(
-        "    {}\n\n{} agents, {} events a run, {} ({}). Everybody enrolled at dispatch counts; the dead and \
-         the silent are misses. Shares are rounded down, times and costs up.\n",
+        "    {}\n\n{} agents, {} events per run, {} ({}). Percentages are of all agents enrolled at dispatch; \
+         agents that are dead or never release count as misses. Success rates are rounded down, times and \
+         costs up.\n",
         report.command,
         report.agents,
         report.waves,
@@ -21,12 +22,12 @@ pub(super) fn markdown(report: &ArrivalReport) -> String {
     page
 }
 
-/// So many runs, and what of them is shown.
+/// Returns "one run" or "median of N runs".
 pub(super) fn runs(count: usize) -> String {
     if count == 1 { "one run".to_owned() } else { format!("median of {count} runs") }
 }
 
-/// First and last seed, in words.
+/// Formats the range of seeds.
 pub(super) fn span(seeds: &[u64]) -> String {
     match (seeds.first(), seeds.last()) {
         (Some(first), Some(last)) if first != last => format!("seeds {first} to {last}"),

@@ -1,5 +1,11 @@
-//! The bench of arrival: every strategy in every scenario, several seeds, the median of the runs, and what it says of the
-//! goals. Finished runs lie in files of their own, so that a bench that is stopped goes on where it was.
+//! Arrival benchmark: measures how close to a target time T the agents of a simulated mesh act.
+//!
+//! [`ArrivalBench`] expands into independent [`Job`]s, one per scenario, strategy and seed. [`run_bench`] runs them in
+//! parallel and returns an [`ArrivalReport`] with the median over the seeds and the status of each [`Goal`].
+//! [`write_all`] saves the report as JSON, CSV, Markdown and SVG.
+//!
+//! Each completed run is saved in its own file, so an interrupted benchmark resumes where it stopped. A saved run is
+//! reused only if its arguments and build fingerprint match.
 
 mod calibration;
 pub mod command;
@@ -30,25 +36,25 @@ pub use write::write_all;
 
 use mesh30k_sim::SimError;
 
-/// Why a bench ends without a report.
+/// A fatal benchmark error.
 #[derive(Debug, Error)]
 pub enum BenchError {
-    /// A run was refused.
+    /// The simulator returned an error.
     #[error(transparent)]
     Sim(#[from] SimError),
-    /// More runs than anybody waits for, or none.
-    #[error("runs is {0}, allowed are 1 to {max}", max = jobs::MAX_RUNS)]
+    /// The number of runs is out of range.
+    #[error("runs must be between 1 and {max}, got {0}", max = jobs::MAX_RUNS)]
     Runs(u32),
-    /// A list that has to name something names nothing.
-    #[error("{0} names nothing; leave it out for the usual ones")]
+    /// A required list is empty.
+    #[error("the list of {0} is empty; omit the option to use the defaults")]
     Empty(&'static str),
-    /// A file could not be written or its folder not be made.
-    #[error("{path} can't be written")]
+    /// A file or directory could not be written.
+    #[error("cannot write {path}")]
     File { path: String, source: std::io::Error },
-    /// A result could not be put into its file's form.
-    #[error("a result has no form in JSON")]
+    /// A result could not be serialised.
+    #[error("cannot serialise a result as JSON")]
     Form(#[from] serde_json::Error),
-    /// A thread ended badly.
-    #[error("the run {0} ended without a result")]
+    /// A worker thread failed.
+    #[error("run {0} ended without a result")]
     Lost(String),
 }

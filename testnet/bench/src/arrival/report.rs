@@ -1,9 +1,10 @@
-//! Everything a bench found: run by run, and the medians.
+//! Benchmark results: individual runs and their medians.
 
 use std::path::Path;
 
-use mesh30k_core::delay::{ERROR_EDGES_US, ErrorHistogram};
-use mesh30k_sim::{CascadeReport, Counts, Latency, Scenario, StrategyKind, StrategyReport};
+use mesh30k_arrival_core::delay::{ERROR_EDGES_US, ErrorHistogram};
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{CascadeReport, Counts, Latency, Scenario, StrategyReport};
 use serde::Serialize;
 
 use super::BenchError;
@@ -13,34 +14,35 @@ use super::jobs::{ArrivalBench, Job};
 use super::median::median;
 use super::runner::Results;
 
-/// A bench's findings.
+/// The results of an arrival benchmark.
 #[derive(Debug, Serialize)]
 pub struct ArrivalReport {
-    /// The command that makes it.
+    /// The command line that reproduces this report.
     pub command: String,
     pub agents: u32,
-    /// Events of a run.
+    /// Number of events per run.
     pub waves: u32,
-    /// Seeds, one a run.
+    /// The seed of each run.
     pub seeds: Vec<u64>,
-    /// Upper edges of the buckets of `errors`: bucket 1 is up to the first edge, -1 the same before T.
+    /// Upper edges of the buckets in `errors`. Bucket 1 covers the time from T to the first edge, and bucket -1 covers
+    /// the same length of time before T.
     pub error_edges_us: Vec<i64>,
-    /// Scenario by scenario, strategy by strategy.
+    /// One row per scenario and strategy, grouped by scenario.
     pub rows: Vec<Row>,
-    /// Promises at several wanted p.
+    /// Calibration results for each target probability.
     pub calibration: Vec<CalibrationPoint>,
-    /// Cascades at once; null when they were left out.
+    /// Latency of immediate cascades; null if they were skipped.
     pub cascades: Option<CascadeRuns>,
-    /// The goals, met or not.
+    /// All goals and whether each is met.
     pub goals: Vec<Goal>,
 }
 
-/// One strategy in one scenario.
+/// The results of one strategy in one scenario.
 #[derive(Debug, Serialize)]
 pub struct Row {
     pub scenario: Scenario,
     pub strategy: StrategyKind,
-    /// Wanted probability of being armed by T.
+    /// Target probability that an agent has finished its work by the target time T.
     pub target_p: f64,
     /// Medians over the runs.
     pub median: Medians,
@@ -51,56 +53,59 @@ pub struct Row {
 #[derive(Debug, Serialize)]
 pub struct Run {
     pub seed: u64,
-    /// What came of it.
+    /// The simulator's report.
     #[serde(flatten)]
     pub report: StrategyReport,
 }
 
-/// Medians over runs. Shares are of everybody enrolled at dispatch, between 0 and 1.
+/// Medians over the runs. Unless noted otherwise, each fraction is relative to the number of agents enrolled at
+/// dispatch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Medians {
-    /// Share within 2 ms of T.
+    /// Fraction of agents that released within 2 ms of the target time T.
     pub within_2ms: f64,
     pub within_5ms: f64,
     pub within_10ms: f64,
     pub within_50ms: f64,
     pub within_250ms: f64,
-    /// Median of |error|; null when too many were silent.
+    /// Median absolute error; null if too many agents never released.
     pub median_abs_us: Option<f64>,
-    /// Shortest interval that holds 95 of 100.
+    /// Width of the shortest interval that contains the release times of 95 % of the enrolled agents.
     pub width95_us: Option<f64>,
-    /// Share armed by T.
+    /// Fraction of agents that had finished their work by the target time.
     pub armed_by_t: f64,
-    /// Mean time a result was held.
+    /// Mean time for which a result was held before release.
     pub mean_hold_ms: f64,
-    /// Standbys sent, per slot.
+    /// Mean number of standbys used per enrolled agent.
     pub duplicates: f64,
-    /// Share whose release is in the orchestrator's last summary.
+    /// Fraction of enrolled agents that the orchestrator's final summary reports as released.
     pub acked: f64,
-    /// Of what was released, the share in that summary.
+    /// Like `acked`, but relative to the number of agents that actually released.
     pub acked_of_released: f64,
-    /// Share proved to be within 10 ms, by what the mesh itself can know.
+    /// Lower bound on `within_10ms`, computed from the mesh's own measurements and error bounds.
     pub proved: f64,
-    /// Share estimated to be.
+    /// The mesh's own estimate of `within_10ms`.
     pub estimated: f64,
-    /// Share that may be.
+    /// Upper bound on `within_10ms`, computed from the mesh's own measurements and error bounds.
     pub possible: f64,
-    /// Share of promises that were kept; null when nothing was promised.
+    /// Observed on-time rate, for calibration. It covers only agents that were given enough time to meet the target
+    /// probability. Null if there were none.
     pub kept: Option<f64>,
-    /// Share within 10 ms in the five events from the middle on.
+    /// `within_10ms` for the first five events after the midpoint of the run. The slowdown scenario slows agents down
+    /// at that point.
     pub after_change_10ms: f64,
-    /// Within 50 ms in those.
+    /// `within_50ms` for the first five events after the midpoint of the run.
     pub after_change_50ms: f64,
 }
 
-/// Cascades at once.
+/// Latency of immediate cascades. Each quantile is the median over the runs.
 #[derive(Debug, Serialize)]
 pub struct CascadeRuns {
-    /// Medians over runs of each quantile, from the orchestrator's sending to the agent's receipt.
+    /// Latency from the orchestrator to an agent.
     pub delivery: Latency,
-    /// There and back, without waiting for others.
+    /// Round-trip latency, excluding time spent waiting for other agents.
     pub round_trip: Latency,
-    /// To the orchestrator's first summary.
+    /// Time until the orchestrator's first summary.
     pub folded: Latency,
     pub runs: Vec<CascadeReport>,
 }
@@ -129,7 +134,7 @@ impl ArrivalReport {
         Ok(report)
     }
 
-    /// Scenarios in the order in which they were asked for.
+    /// Returns the scenarios in the requested order.
     #[must_use]
     pub fn scenarios(&self) -> Vec<Scenario> {
         let mut scenarios: Vec<Scenario> = self.rows.iter().map(|row| row.scenario).collect();
@@ -137,25 +142,25 @@ impl ArrivalReport {
         scenarios
     }
 
-    /// A strategy in a scenario.
+    /// Returns the results of one strategy in one scenario.
     #[must_use]
     pub fn row(&self, scenario: Scenario, strategy: StrategyKind) -> Option<&Row> {
         self.rows.iter().find(|row| row.scenario == scenario && row.strategy == strategy)
     }
 
-    /// Rules that did not hold, with the run in which they did not.
+    /// Returns all invariant violations, each prefixed with its run.
     #[must_use]
-    pub fn breaches(&self) -> Vec<String> {
+    pub fn violations(&self) -> Vec<String> {
         let of_run = |row: &Row, run: &Run| -> Vec<String> {
             let place = format!("{} seed {} {}", row.scenario, run.seed, row.strategy);
-            run.report.breaches.iter().map(|breach| format!("{place}: {breach}")).collect()
+            run.report.violations.iter().map(|breach| format!("{place}: {breach}")).collect()
         };
         self.rows.iter().flat_map(|row| row.runs.iter().flat_map(move |run| of_run(row, run))).collect()
     }
 }
 
 impl Row {
-    /// True release errors of all runs.
+    /// Returns the histogram of actual release errors, merged over all runs.
     #[must_use]
     pub fn errors(&self) -> ErrorHistogram {
         let mut errors = ErrorHistogram::new();
@@ -163,7 +168,7 @@ impl Row {
         errors
     }
 
-    /// Slots of all runs.
+    /// Returns the number of enrolled agents, summed over all events and runs.
     #[must_use]
     pub fn enrolled(&self) -> u64 {
         self.runs.iter().map(|run| run.report.counts.enrolled).sum()
@@ -182,15 +187,15 @@ fn row(bench: &ArrivalBench, results: &Results, scenario: Scenario, kind: Strate
     Ok(Row { scenario, strategy: kind, target_p, median: Medians::of(&reports), runs })
 }
 
-/// A share; zero of nobody.
+/// Returns `part / whole`, or zero if `whole` is zero.
 fn share(part: u64, whole: u64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 
 impl Medians {
-    /// Medians of these runs.
+    /// Computes the medians of these runs.
     pub(super) fn of(reports: &[&StrategyReport]) -> Self {
-        let middle = |figure: &dyn Fn(&StrategyReport) -> f64| median(reports.iter().map(|r| figure(r)));
+        let middle = |value: &dyn Fn(&StrategyReport) -> f64| median(reports.iter().map(|r| value(r)));
         let share_of =
             |part: &dyn Fn(&Counts) -> u64| middle(&|r| share(part(&r.counts), r.counts.enrolled)).unwrap_or_default();
         let of_enrolled =
@@ -231,8 +236,8 @@ impl CascadeRuns {
         }
         let latency = |part: &dyn Fn(&CascadeReport) -> Latency| {
             let middle = |quantile: &dyn Fn(Latency) -> Option<i64>| {
-                let figures = runs.iter().map(|run| quantile(part(run)).map_or(f64::INFINITY, |us| us as f64));
-                median(figures).map(|us| us.ceil() as i64)
+                let samples = runs.iter().map(|run| quantile(part(run)).map_or(f64::INFINITY, |us| us as f64));
+                median(samples).map(|us| us.ceil() as i64)
             };
             Latency {
                 p50_us: middle(&|l| l.p50_us),

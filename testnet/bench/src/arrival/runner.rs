@@ -1,4 +1,4 @@
-//! Runs what is not there yet, a few at a time.
+//! Runs the jobs that have no saved result, in parallel.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,51 +10,51 @@ use super::BenchError;
 use super::fingerprint::fingerprint;
 use super::jobs::{ArrivalBench, Job};
 use super::report::ArrivalReport;
-use super::store::{MadeWith, Store};
+use super::store::{CacheKey, Store};
 
-/// Folder of the finished runs, below the bench's own.
+/// Subdirectory of the output directory that holds completed runs.
 const RUNS: &str = "runs";
 
-/// What a bench tells while it runs.
+/// Progress notifications from a running benchmark.
 #[derive(Clone, Copy, Debug)]
 pub enum Progress<'a> {
-    /// It begins: so many events in all, so many runs.
+    /// The benchmark has started.
     Begins {
-        /// Events of all runs.
+        /// Total number of events in all runs.
         events: u64,
         runs: usize,
     },
-    /// One more event of a run was counted.
+    /// A run has completed one more event.
     Event(&'a Job),
-    /// A run is over, now or in an earlier bench; none for cascades.
+    /// A run has finished or was loaded from disk.
     Over {
         job: &'a Job,
         events: u64,
-        /// What came of it.
+        /// The run's report; `None` for a cascade run.
         report: Option<&'a StrategyReport>,
-        /// It was there already.
+        /// True if the result was loaded from an earlier benchmark.
         loaded: bool,
     },
 }
 
-/// Results by the names of their runs.
+/// Results, keyed by job name.
 #[derive(Debug, Default)]
 pub(super) struct Results {
     pub(super) arrivals: BTreeMap<String, StrategyReport>,
     pub(super) cascades: BTreeMap<String, CascadeReport>,
 }
 
-/// Runs a bench in `folder`, or the rest of one that was stopped there, on so many threads as `bench.base` says.
+/// Runs a benchmark in `folder`, reusing any completed runs there. The thread count comes from `bench.base`.
 ///
 /// # Errors
-/// [`BenchError`] when it cannot be meant or its folder cannot be written.
+/// Returns [`BenchError`] if the configuration is invalid or the directory is not writable.
 pub fn run_bench(
     bench: &ArrivalBench,
     folder: &Path,
     progress: &(dyn Fn(Progress<'_>) + Sync),
 ) -> Result<ArrivalReport, BenchError> {
     bench.check()?;
-    let store = Store::open(&folder.join(RUNS), MadeWith::new(bench, fingerprint()?))?;
+    let store = Store::open(&folder.join(RUNS), CacheKey::new(bench, fingerprint()?))?;
     let jobs = bench.jobs();
     let events = jobs.iter().map(|job| u64::from(bench.config(job).waves)).sum();
     progress(Progress::Begins { events, runs: jobs.len() });

@@ -1,4 +1,4 @@
-//! Finished runs, a file each.
+//! Cache of completed runs, with one file per run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::BenchError;
 use super::jobs::ArrivalBench;
 
-/// What a file must have been made with to be used again; seed, scenario and strategy are in its name.
+/// The settings that must match for a saved run to be reused. The seed, scenario and strategy are in the file name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct MadeWith {
+pub(super) struct CacheKey {
     agents: u32,
     waves: u32,
     warm_up_us: i64,
@@ -20,7 +20,7 @@ pub(super) struct MadeWith {
     fingerprint: String,
 }
 
-impl MadeWith {
+impl CacheKey {
     pub(super) fn new(bench: &ArrivalBench, fingerprint: String) -> Self {
         let SimConfig { agents, waves, warm_up_us, interval_us, .. } = bench.base;
         Self { agents, waves, warm_up_us, interval_us, fingerprint }
@@ -29,32 +29,35 @@ impl MadeWith {
 
 #[derive(Serialize, Deserialize)]
 struct Stored<T> {
-    made_with: MadeWith,
+    made_with: CacheKey,
     result: T,
 }
 
-/// The folder.
+/// A directory of saved runs.
 #[derive(Debug)]
 pub(super) struct Store {
     folder: PathBuf,
-    made_with: MadeWith,
+    made_with: CacheKey,
 }
 
 impl Store {
-    pub(super) fn open(folder: &Path, made_with: MadeWith) -> Result<Self, BenchError> {
+    pub(super) fn open(folder: &Path, made_with: CacheKey) -> Result<Self, BenchError> {
         fs::create_dir_all(folder).map_err(|source| file_error(folder, source))?;
         Ok(Self { folder: folder.to_owned(), made_with })
     }
 
-    /// A result of an earlier bench of the same arguments and the same build; whatever else lies there is not used.
+    /// Loads a saved result. Returns `None` if the file is missing, corrupt, or from different arguments or another
+    /// build.
     pub(super) fn load<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         let text = fs::read_to_string(self.path(name)).ok()?;
         let stored: Stored<T> = serde_json::from_str(&text).ok()?;
         (stored.made_with == self.made_with).then_some(stored.result)
     }
 
-    /// Whole or not at all: a killed bench leaves no half of a file under this name. Gives back what [`Self::load`] will read: the
-    /// last digit of a fraction may differ, and a bench that goes on has to report what it would have in one go.
+    /// Saves a result atomically, so that a killed benchmark leaves no partial file under this name.
+    ///
+    /// Returns the value after a JSON round trip, which may change the last digit of a float. [`Self::load`] returns
+    /// the same value, so a resumed benchmark reports the same numbers as an uninterrupted one.
     pub(super) fn save<T: Serialize + DeserializeOwned>(&self, name: &str, result: &T) -> Result<T, BenchError> {
         let text = serde_json::to_string(&Stored { made_with: self.made_with.clone(), result })?;
         let (path, partial) = (self.path(name), self.folder.join(format!("{name}.partial")));

@@ -1,4 +1,4 @@
-//! The findings as tables, for a terminal and for the book.
+//! Result tables for the terminal and the documentation.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,18 @@ use super::goals::{Bound, Goal, Unit};
 use super::median::median;
 use super::report::{ArrivalReport, Medians, Row};
 
-/// A table; what stands right of the first `names` columns are numbers.
+/// A table whose first `names` columns are text and whose other columns are numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     pub title: String,
     pub headings: Vec<String>,
-    /// Rows, each as long as the headings.
+    /// Rows, each with one cell per heading.
     pub rows: Vec<Vec<String>>,
-    /// Columns of words at the left.
+    /// Number of leading text columns.
     pub names: usize,
 }
 
-/// All tables of a report.
+/// Builds all tables of a report.
 #[must_use]
 pub fn tables(report: &ArrivalReport) -> Vec<Table> {
     let of_scenario = |scenario| arrival(report, scenario);
@@ -51,7 +51,7 @@ fn arrival(report: &ArrivalReport, scenario: Scenario) -> Table {
         "standbys",
         "armed by T",
     ];
-    table(format!("{scenario}: share of everybody enrolled, in %"), headings, 1, rows)
+    table(format!("{scenario}: % of enrolled agents"), headings, 1, rows)
 }
 
 fn arrival_row(row: &Row) -> Vec<String> {
@@ -79,7 +79,7 @@ fn knowledge(report: &ArrivalReport) -> Table {
         [row.scenario.to_string(), row.strategy.to_string()].into_iter().chain(shares).collect()
     };
     table(
-        "Within ±10 ms by what the mesh itself can know, beside the truth, in % of everybody enrolled".to_owned(),
+        "Within ±10 ms: the mesh's own measurement vs. ground truth, % of enrolled agents".to_owned(),
         ["scenario", "strategy", "proved", "estimated", "possible", "true", "acked"],
         2,
         report.rows.iter().map(row).collect(),
@@ -100,7 +100,7 @@ fn classes(report: &ArrivalReport) -> Table {
     };
     let headings = ["scenario", "strategy"].into_iter().chain(names.iter().map(|name| name.as_str()));
     Table {
-        title: "Within ±10 ms by class, in %".to_owned(),
+        title: "Within ±10 ms by agent class, %".to_owned(),
         headings: headings.map(str::to_owned).collect(),
         rows: report.rows.iter().map(row).collect(),
         names: 2,
@@ -117,9 +117,8 @@ fn calibration(report: &ArrivalReport) -> Option<Table> {
     let rows: Vec<Vec<String>> = report.calibration.iter().map(row).collect();
     (!rows.is_empty()).then(|| {
         table(
-            "Calibration: work done in the time given it for p, in % of the slots for which that was promised"
-                .to_owned(),
-            ["scenario", "wanted", "kept", "off by (points)", "promises"],
+            "Calibration: % of agents that finished in the time allowed for target probability p".to_owned(),
+            ["scenario", "target", "observed", "error (points)", "slots"],
             1,
             rows,
         )
@@ -134,13 +133,13 @@ fn cascades(report: &ArrivalReport) -> Option<Table> {
         std::iter::once(what.to_owned()).chain(cells).collect()
     };
     Some(table(
-        "Cascades sent at once that need no work".to_owned(),
-        ["from the orchestrator's sending to", "p50", "p95", "p99", "p99.9"],
+        "Latency of immediate cascades without work".to_owned(),
+        ["time from dispatch until", "p50", "p95", "p99", "p99.9"],
         1,
         vec![
-            row("an agent's receipt", cascades.delivery),
-            row("its word back at the orchestrator, no waiting for others", cascades.round_trip),
-            row("the orchestrator's first summary (over events)", cascades.folded),
+            row("the agent receives the event", cascades.delivery),
+            row("its reply reaches the orchestrator (no aggregation wait)", cascades.round_trip),
+            row("the orchestrator's first summary (per event)", cascades.folded),
         ],
     ))
 }
@@ -151,22 +150,22 @@ fn goals(goals: &[Goal]) -> Table {
             (None, _) => "not measured",
             (Some(true), _) => "met",
             (Some(false), false) => "NOT MET",
-            (Some(false), true) => "not yet (aim)",
+            (Some(false), true) => "not met (stretch goal)",
         };
         let scenario = if goal.scenario.is_empty() { "all" } else { &goal.scenario };
-        let figure = goal.figure.map_or_else(|| "-".to_owned(), |figure| goal.text(figure));
+        let figure = goal.value.map_or_else(|| "-".to_owned(), |figure| goal.text(figure));
         let (sign, bound) = match goal.bound {
             Bound::AtLeast(bound) => ("≥", bound),
             Bound::AtMost(bound) => ("≤", bound),
         };
         vec![scenario.to_owned(), goal.what.clone(), figure, format!("{sign} {}", goal.text(bound)), met.to_owned()]
     };
-    let title = "Goals (of hold_hedge; medians of the runs)".to_owned();
-    table(title, ["scenario", "what", "figure", "goal", ""], 2, goals.iter().map(row).collect())
+    let title = "Goals (hold_hedge, median of runs)".to_owned();
+    table(title, ["scenario", "metric", "measured", "goal", ""], 2, goals.iter().map(row).collect())
 }
 
 impl Goal {
-    /// A figure as this goal is read, rounded to the side on which it looks worse.
+    /// Formats a value in this goal's unit. Rounding never makes the value look better.
     fn text(&self, figure: f64) -> String {
         let rounded = |figure: f64, decimals: i32| match self.bound {
             Bound::AtLeast(_) => down(figure, decimals),
@@ -182,35 +181,35 @@ impl Goal {
     }
 }
 
-/// Rounded down to so many decimals, but for the last bits of its arithmetic.
+/// Rounds down to `decimals` places, tolerating floating-point error.
 fn down(figure: f64, decimals: i32) -> f64 {
     let scale = 10_f64.powi(decimals);
     // Adding zero turns -0 into 0.
     (figure * scale + 1e-6).floor() / scale + 0.0
 }
 
-/// Rounded up, likewise.
+/// Rounds up to `decimals` places, tolerating floating-point error.
 fn up(figure: f64, decimals: i32) -> f64 {
     0.0 - down(-figure, decimals)
 }
 
-/// A share in hundredths of a per cent, rounded down: here these are what is fought for.
+/// Formats a fraction as a percentage, rounded down to two decimals. The best strategies differ only in the decimals.
 pub(super) fn percent(share: f64) -> String {
     format!("{:.2}", down(share * 100.0, 2))
 }
 
-/// A cost, rounded up.
+/// Formats a cost as a percentage, rounded up.
 fn percent_up(share: f64) -> String {
     format!("{:.2}", up(share * 100.0, 2))
 }
 
-/// Microseconds as milliseconds, with two decimals below ten, never flattering.
+/// Formats microseconds as milliseconds, rounded up, with two decimals below 10 ms.
 pub(super) fn millis(us: f64) -> String {
     let ms = us / 1_000.0;
     if ms < 10.0 { format!("{:.2} ms", up(ms, 2)) } else { format!("{:.0} ms", up(ms, 0)) }
 }
 
-/// A short number without the noise of its last bits.
+/// Rounds to six decimals to remove floating-point noise.
 pub(super) fn tidy(figure: f64) -> f64 {
     (figure * 1e6).round() / 1e6
 }
@@ -220,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_never_flatter() {
+    fn rounding_never_improves_results() {
         assert_eq!([percent(0.999_99), percent(0.9987), percent(1.0)], ["99.99", "99.87", "100.00"]);
         assert_eq!([percent_up(0.032_101), percent_up(0.0)], ["3.22", "0.00"]);
         assert_eq!([millis(641.0), millis(640.0), millis(10_001.0)], ["0.65 ms", "0.64 ms", "11 ms"]);

@@ -1,4 +1,4 @@
-//! The files of a bench.
+//! Writes the benchmark's output files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,13 @@ use super::markdown::markdown;
 use super::report::ArrivalReport;
 use super::store::file_error;
 
-/// Writes `arrival.json` (everything), `arrival.csv` (counts), the tables as Markdown and a figure for every scenario:
-/// `arrival.svg` for the first, `arrival-NAME.svg` for the others. Returns what was written.
+/// Writes the report and returns the paths written.
+///
+/// The files are `arrival.json` (full report), `arrival.csv` (counts), the tables as Markdown, and one chart per
+/// scenario: `arrival.svg` for the first and `arrival-NAME.svg` for the others.
 ///
 /// # Errors
-/// [`BenchError::File`] when the folder cannot be written.
+/// Returns [`BenchError::File`] if the directory is not writable.
 pub fn write_all(report: &ArrivalReport, folder: &Path) -> Result<Vec<PathBuf>, BenchError> {
     let mut files = vec![
         ("arrival.json".to_owned(), serde_json::to_string(report)?),

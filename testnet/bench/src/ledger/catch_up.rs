@@ -1,68 +1,76 @@
-//! How long a node needs to catch up with a large state: one that joins with nothing, and one that was killed.
+//! Catch-up benchmark: the time that a new node and a restarted validator need to synchronise a large state.
 
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_api::client::ApiClient;
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{AccountId, Hash, Height, Uftns};
 use mesh30k_testnet::size::Size;
 use serde::Serialize;
 
-use super::ours::{Ours, Watched};
+use super::ours::{BenchContext, LedgerNetwork};
 use crate::tools::{now, rss_of};
 
-/// Validators, and one node that follows them.
+/// Number of validators. The network also has one observer node.
 const VALIDATORS: usize = 4;
-const NEWCOMER: u32 = 5;
-/// What each account gets: it is there to be counted, not to pay.
+const JOINING_NODE: u32 = 5;
+/// Opening balance of each account. The accounts exist only to enlarge the state, and send no transactions.
 const OPENING: Uftns = Uftns(1);
-/// Pause between two looks at a node that catches up.
-const LOOK: Duration = Duration::from_millis(20);
-/// Whoever takes longer ends the measurement.
+/// Polling interval while a node catches up.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The benchmark fails if a node takes longer than this.
 const CATCH_UP_MAX: Duration = Duration::from_secs(300);
 
-/// What was measured, in the order it came about.
+/// Catch-up measurements, in the order taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CatchUp {
-    /// Accounts of the state.
+    /// Number of accounts in the state.
     pub accounts: u64,
-    /// Blocks that made them.
+    /// Number of blocks needed to create the accounts.
     pub blocks: u64,
-    /// From the start of a node without keys or data until it is where the validators were when it was started, microseconds.
+    /// Catch-up time of a new node without keys or data, in microseconds. The target is the validators' height at the
+    /// node's start.
     pub joined_us: Vec<u64>,
-    /// From the start of a validator that was killed until it is where it was, microseconds.
+    /// Time for a killed validator to restart and reach its previous height, in microseconds.
     pub restarted_us: Vec<u64>,
-    /// Resident memory of each validator once all of them have joined, bytes: snapshots that were served are in it.
+    /// Resident memory of each validator after all joins, in bytes. This includes memory used to serve snapshots.
     pub resident_bytes: Vec<u64>,
 }
 
-/// Makes a state of so many accounts by transfers, and lets a node join and a validator restart so many times.
+/// Creates `accounts` accounts by sending transfers. Then measures a node join and a validator restart, `times` times
+/// each.
 ///
 /// # Errors
-/// Nodes that don't come up, or money that does not reach the accounts.
-pub fn run(dir: &Path, accounts: u64, times: usize, watched: &Watched) -> Result<CatchUp> {
+/// Fails if a node does not start or the accounts cannot be funded.
+pub fn run(dir: &Path, accounts: u64, times: usize, bench_context: &BenchContext) -> Result<CatchUp> {
     let agents = u32::try_from(VALIDATORS + 1)?;
-    let mut ours = Ours::form(&dir.join("catch-up"), Size::new(VALIDATORS + 1, VALIDATORS, agents)?, watched)?;
-    ours.kill(NEWCOMER)?;
+    let mut ours =
+        LedgerNetwork::form(&dir.join("catch-up"), Size::new(VALIDATORS + 1, VALIDATORS, agents)?, bench_context)?;
+    ours.kill(JOINING_NODE)?;
     let start = now();
-    ours.pay((0..accounts).map(account), OPENING, watched)?;
+    ours.pay((0..accounts).map(account), OPENING, bench_context)?;
     let first = ours.api_url(1)?;
     let mut done = CatchUp { accounts, blocks: height(&first)?.0, ..CatchUp::default() };
-    watched.console.text(&format!("{accounts} accounts in {} blocks after {:.0?}", done.blocks, start.elapsed()));
+    bench_context.console.text(&format!(
+        "created {accounts} accounts in {} blocks, took {:.0?}",
+        done.blocks,
+        start.elapsed()
+    ));
     for _ in 0..times {
-        fs::remove_dir_all(&ours.node(NEWCOMER)?.data_dir).context("emptying the newcomer's directory")?;
+        fs::remove_dir_all(&ours.node(JOINING_NODE)?.data_dir)
+            .context("cannot clear the joining node's data directory")?;
         let wanted = height(&first)?;
-        done.joined_us.push(caught_up(&mut ours, NEWCOMER, wanted, watched)?);
-        ours.kill(NEWCOMER)?;
+        done.joined_us.push(caught_up(&mut ours, JOINING_NODE, wanted, bench_context)?);
+        ours.kill(JOINING_NODE)?;
     }
     done.resident_bytes = ours.pids().into_iter().take(VALIDATORS).map(rss_of).collect::<Result<_>>()?;
     for _ in 0..times {
         let follower = if ours.leader()? == 1 { 2 } else { 1 };
         let wanted = height(&ours.api_url(follower)?)?;
         ours.kill(follower)?;
-        done.restarted_us.push(caught_up(&mut ours, follower, wanted, watched)?);
+        done.restarted_us.push(caught_up(&mut ours, follower, wanted, bench_context)?);
     }
     Ok(done)
 }
@@ -75,8 +83,8 @@ fn height(api: &str) -> Result<Height> {
     Ok(ApiClient::new(api).status()?.final_height)
 }
 
-/// Starts a node and gives how long it took until its last final block was `wanted` or above.
-fn caught_up(ours: &mut Ours, number: u32, wanted: Height, watched: &Watched) -> Result<u64> {
+/// Starts a node and returns the microseconds until its final height reaches `wanted`.
+fn caught_up(ours: &mut LedgerNetwork, number: u32, wanted: Height, bench_context: &BenchContext) -> Result<u64> {
     let api = ours.api_url(number)?;
     let start = now();
     ours.launch(number)?;
@@ -84,12 +92,12 @@ fn caught_up(ours: &mut Ours, number: u32, wanted: Height, watched: &Watched) ->
         let found = height(&api);
         let took = start.elapsed();
         if found.as_ref().is_ok_and(|found| *found >= wanted) {
-            watched.console.text(&format!("node {number} caught up after {took:.2?}"));
+            bench_context.console.text(&format!("node {number} caught up after {took:.2?}"));
             return Ok(u64::try_from(took.as_micros())?);
         }
         if took > CATCH_UP_MAX {
-            bail!("node {number} is not at block {wanted} after {CATCH_UP_MAX:?}: {found:?}");
+            bail!("node {number} did not reach block {wanted} within {CATCH_UP_MAX:?}: {found:?}");
         }
-        watched.stop.pause(LOOK)?;
+        bench_context.stop.pause(POLL_INTERVAL)?;
     }
 }

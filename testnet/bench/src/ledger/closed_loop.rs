@@ -1,4 +1,5 @@
-//! Clients that each do one thing after the other, as fast as they can or at a pace: the same loop for every side.
+//! Closed-loop load generator, shared by all measured systems. Each client sends one request at a time, at full speed
+//! or at a fixed rate.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -9,47 +10,49 @@ use serde::Serialize;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 
-use crate::tools::{Spread, now};
+use crate::tools::{LatencyStats, now};
 
-/// Something that can be done again and again.
+/// A client that sends the same kind of request repeatedly.
 pub trait Client: Send + 'static {
-    /// Does it once and gives how many writes that were.
+    /// Sends one request and returns the number of writes it contained.
     fn once(&mut self) -> impl Future<Output = Result<u64>> + Send;
 }
 
-/// What clients did in the time that counts.
+/// Throughput and latency during the measurement window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Load {
     pub clients: usize,
-    /// Writes that ended in it.
+    /// Number of writes completed in the window.
     pub writes: u64,
-    /// How long it was, microseconds.
+    /// Length of the window, in microseconds.
     pub duration_us: u64,
-    /// How long one request took.
-    pub latency: Spread,
+    /// Latency per request.
+    pub latency: LatencyStats,
 }
 
 impl Load {
-    /// Writes a second.
+    /// Returns the throughput in writes per second.
     #[must_use]
     pub fn per_s(&self) -> f64 {
         if self.duration_us == 0 { 0.0 } else { self.writes as f64 * 1e6 / self.duration_us as f64 }
     }
 }
 
-/// Lets all clients work at once, each as fast as it can; what ends during `warm_up` does not count.
+/// Runs all clients concurrently at full speed. Requests that complete during `warm_up` are not counted.
 ///
 /// # Errors
-/// The first error of a client: a figure without all of them would mean nothing.
+/// Returns the first client error, because a result without all clients would be invalid.
 pub async fn run<C: Client>(clients: Vec<C>, warm_up: Duration, duration: Duration) -> Result<Load> {
     work(clients, None, warm_up, duration).await
 }
 
-/// As [`run`], but each client begins something once in `every`, all of them spread evenly over that time. Latency counts from when
-/// it should have begun: a client that is held up does not hide what would have waited behind it.
+/// Like [`run`], but at a fixed rate: `every` is the interval between a client's requests. The clients are staggered
+/// evenly.
+///
+/// Latency is measured from the scheduled start, which avoids coordinated omission.
 ///
 /// # Errors
-/// As [`run`].
+/// Same as [`run`].
 pub async fn run_paced<C: Client>(
     clients: Vec<C>,
     every: Duration,
@@ -96,12 +99,12 @@ async fn work<C: Client>(
     }
     let (mut writes, mut taken) = (0, Vec::new());
     while let Some(ended) = tasks.join_next().await {
-        let (own, durations) = ended.context("a client ended badly")??;
+        let (own, durations) = ended.context("a client task failed")??;
         writes += own;
         taken.extend(durations);
     }
     let duration_us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-    Ok(Load { clients: count, writes, duration_us, latency: Spread::of(taken) })
+    Ok(Load { clients: count, writes, duration_us, latency: LatencyStats::of(taken) })
 }
 
 #[cfg(test)]
@@ -126,31 +129,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_ends_in_the_window_counts_and_errors_end_it() {
+    async fn counts_completed_requests_and_propagates_errors() {
         let (warm_up, duration) = (Duration::from_millis(30), Duration::from_millis(300));
         let clients = (0..4).map(|_| Sleeper(Duration::from_millis(10))).collect();
         let load = run(clients, warm_up, duration).await.unwrap();
         assert_eq!((load.clients, load.writes), (4, 3 * load.latency.count));
-        // At most one every 10 ms; a busy machine does fewer.
+        // Each client completes at most one request per 10 ms, and fewer on a busy machine.
         assert!(load.latency.count > 0 && load.latency.count <= 4 * 31, "{load:?}");
         assert!(load.latency.p50_us >= 10_000.0);
         assert!(run(vec![Broken], warm_up, duration).await.is_err());
     }
 
     #[tokio::test]
-    async fn a_pace_is_kept_and_what_waits_for_a_slow_client_counts() {
+    async fn paced_latency_includes_queueing_delay() {
         let (warm_up, duration) = (Duration::ZERO, Duration::from_millis(400));
         let idle = run_paced(vec![Sleeper(Duration::from_millis(1))], Duration::from_millis(50), warm_up, duration);
         let idle = idle.await.unwrap();
         assert!(idle.latency.count > 0 && idle.latency.count <= 8, "{idle:?}");
-        // Each takes twice the time there is: the last begins some 190 ms late, and says so.
+        // Each request takes twice the interval, so the last request starts about 190 ms late. Its latency must include
+        // this queueing delay.
         let slow = run_paced(vec![Sleeper(Duration::from_millis(40))], Duration::from_millis(20), warm_up, duration);
         let slow = slow.await.unwrap();
         assert!(slow.latency.max_us > 150_000.0, "{slow:?}");
     }
 
     #[test]
-    fn a_rate_is_by_the_time_that_counts() {
+    fn rate_uses_measurement_window() {
         let load = Load { writes: 500, duration_us: 250_000, ..Load::default() };
         assert!((load.per_s() - 2_000.0).abs() < 1e-9);
         assert!(Load::default().per_s().abs() < 1e-9);

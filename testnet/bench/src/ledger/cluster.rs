@@ -1,4 +1,5 @@
-//! Three members that speak etcd's JSON gateway, asked over connections that stay open: etcd itself, from Debian's package, or our log.
+//! A three-member cluster of either etcd (Debian's package) or our replicated log. Both serve etcd's JSON gateway API
+//! over keep-alive connections.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -12,27 +13,28 @@ use serde::Deserialize;
 
 use super::closed_loop::Client;
 use super::http::Http;
-use super::replica::{Part, Place};
-use crate::rival::Rival;
+use super::replica::{MemberAddrs, MemberConfig};
+use crate::baseline_server::BaselineServer;
 
-/// Debian's program.
+/// Name of the etcd binary in Debian.
 const ETCD: &str = "etcd";
-/// What to do where there is none.
-pub const NO_ETCD: &str = "etcd is not installed, so ours stands alone; `apt-get install etcd-server` puts it beside.";
-/// Members.
+/// Message shown when etcd is not installed.
+pub const NO_ETCD: &str =
+    "etcd is not installed; skipping the comparison. Install it with `apt-get install etcd-server`.";
+/// Number of cluster members.
 pub const MEMBERS: usize = 3;
-/// Bytes of a written value.
+/// Size of each written value, in bytes.
 pub const VALUE_BYTES: usize = 256;
-/// How long the members may take to agree on a leader: this many looks, and the pause between two.
+/// Maximum number of polls while waiting for a leader.
 const LEADER_TRIES: u32 = 200;
 const LEADER_PAUSE: Duration = Duration::from_millis(50);
 const NO_MEMBER: &str = "no such member";
 
-/// Whose members they are.
+/// The system that a cluster runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Side {
     Etcd,
-    /// [Our replicated log](super::replica) by itself, run by this program.
+    /// [Our replicated log](super::replica) without the ledger, run by the given executable.
     Log(PathBuf),
 }
 
@@ -43,22 +45,22 @@ pub struct Cluster {
 }
 
 struct Member {
-    place: Place,
+    place: MemberAddrs,
     folder: PathBuf,
-    process: Option<Rival>,
+    process: Option<BaselineServer>,
 }
 
 impl Cluster {
-    /// Starts one with its data in `dir`; nothing if the program is not installed.
+    /// Starts a cluster with its data in `dir`. Returns `None` if the program is not installed.
     ///
     /// # Errors
-    /// It is there and does not come up.
+    /// Fails if the program is installed but the cluster does not start.
     pub async fn start(side: Side, dir: &Path) -> Result<Option<Self>> {
         let mut ports = Ports::default();
         let mut free = || anyhow::Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, ports.free()?)));
         let mut members = Vec::with_capacity(MEMBERS);
         for number in 1..=MEMBERS {
-            let place = Place { client: free()?, peer: free()? };
+            let place = MemberAddrs { client: free()?, peer: free()? };
             members.push(Member { place, folder: dir.join(format!("m{number}")), process: None });
         }
         let mut cluster = Self { side, members };
@@ -71,14 +73,14 @@ impl Cluster {
         Ok(Some(cluster))
     }
 
-    /// False if the program is not installed.
+    /// Starts one member. Returns false if the program is not installed.
     fn run(&mut self, at: usize, state: &str) -> Result<bool> {
         let mut command = match &self.side {
             Side::Etcd => self.etcd(at, state)?,
             Side::Log(program) => self.log(program, at)?,
         };
-        // A member serves clients only once there is a majority, so nobody waits for it here.
-        let process = Rival::start(&mut command, || true)?;
+        // Do not wait for readiness here: a member serves clients only once a majority is up.
+        let process = BaselineServer::start(&mut command, || true)?;
         let is_there = process.is_some();
         self.member(at)?.process = process;
         Ok(is_there)
@@ -117,7 +119,7 @@ impl Cluster {
     fn log(&self, program: &Path, at: usize) -> Result<Command> {
         let folder = self.members.get(at).context(NO_MEMBER)?.folder.clone();
         let places = self.members.iter().map(|member| member.place).collect();
-        let part = Part { number: u8::try_from(at + 1)?, folder, places };
+        let part = MemberConfig { number: u8::try_from(at + 1)?, folder, places };
         let mut command = Command::new(program);
         command.args(["ledger", "--member"]).arg(serde_json::to_string(&part)?);
         Ok(command)
@@ -127,49 +129,49 @@ impl Cluster {
         self.members.get_mut(at).context(NO_MEMBER)
     }
 
-    /// The processes that run.
+    /// Returns the process ids of the running members.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
-        self.members.iter().filter_map(|member| member.process.as_ref()).map(Rival::pid).collect()
+        self.members.iter().filter_map(|member| member.process.as_ref()).map(BaselineServer::pid).collect()
     }
 
-    /// Where each member listens to clients, in order.
+    /// Returns the client address of each member, in order.
     #[must_use]
     pub fn clients(&self) -> Vec<SocketAddr> {
         self.members.iter().map(|member| member.place.client).collect()
     }
 
-    /// Place of the member that leads, waiting until there is one.
+    /// Waits for a leader and returns its index.
     ///
     /// # Errors
-    /// None leads in time.
+    /// Fails if no leader is elected before the timeout.
     pub async fn leader(&self) -> Result<usize> {
         for _ in 0..LEADER_TRIES {
             for (at, member) in self.members.iter().enumerate() {
-                // Who does not answer yet does not lead.
+                // Treat a member that does not respond yet as a follower.
                 if member.process.is_some() && member.leads().await.unwrap_or(false) {
                     return Ok(at);
                 }
             }
             tokio::time::sleep(LEADER_PAUSE).await;
         }
-        bail!("the members have no leader after {:?}", LEADER_PAUSE * LEADER_TRIES)
+        bail!("no leader elected within {:?}", LEADER_PAUSE * LEADER_TRIES)
     }
 
-    /// Ends a member without warning.
+    /// Kills a member with SIGKILL.
     ///
     /// # Errors
-    /// There is no such member.
+    /// Fails if the index is out of range.
     pub fn kill(&mut self, at: usize) -> Result<()> {
-        // A rival that is dropped is killed.
+        // Dropping the handle kills the process.
         drop(self.member(at)?.process.take());
         Ok(())
     }
 
-    /// Starts a member again, and waits until it follows.
+    /// Restarts a member and waits until it knows the leader.
     ///
     /// # Errors
-    /// It does not come up.
+    /// Fails if the member does not rejoin before the timeout.
     pub async fn restart(&mut self, at: usize) -> Result<()> {
         self.run(at, "existing")?;
         let member = self.member(at)?;
@@ -179,7 +181,7 @@ impl Cluster {
             }
             tokio::time::sleep(LEADER_PAUSE).await;
         }
-        bail!("the member at {} does not come back", member.place.client)
+        bail!("the member at {} did not rejoin the cluster", member.place.client)
     }
 }
 
@@ -196,12 +198,12 @@ impl Member {
     }
 }
 
-/// What a member says of itself.
+/// A member's status response.
 #[derive(Debug, Deserialize)]
 struct MemberStatus {
     header: StatusHeader,
-    /// Missing while there is none.
-    #[serde(default = "nobody")]
+    /// Absent from the response while there is no leader.
+    #[serde(default = "no_leader")]
     leader: String,
 }
 
@@ -210,25 +212,26 @@ struct StatusHeader {
     member_id: String,
 }
 
-fn nobody() -> String {
+fn no_leader() -> String {
     "0".to_owned()
 }
 
 fn read_status(body: &[u8]) -> Result<MemberStatus> {
-    serde_json::from_slice(body).with_context(|| format!("a member says {}", String::from_utf8_lossy(body)))
+    serde_json::from_slice(body)
+        .with_context(|| format!("unexpected status response: {}", String::from_utf8_lossy(body)))
 }
 
 /// A client that writes one value at a time.
-pub struct Putter {
+pub struct PutClient {
     http: Http,
     body: String,
 }
 
-impl Putter {
-    /// A client of the member at `address` with a key of its own.
+impl PutClient {
+    /// Connects to the member at `address`. Each `number` writes to a different key.
     ///
     /// # Errors
-    /// It does not listen.
+    /// Fails if the connection cannot be opened.
     pub async fn connect(address: SocketAddr, number: usize) -> Result<Self> {
         Ok(Self { http: Http::connect(address).await?, body: put_body(number) })
     }
@@ -239,11 +242,11 @@ fn put_body(number: usize) -> String {
     format!(r#"{{"key":"{key}","value":"{}"}}"#, BASE64_STANDARD.encode([b'v'; VALUE_BYTES]))
 }
 
-impl Client for Putter {
+impl Client for PutClient {
     async fn once(&mut self) -> Result<u64> {
         let answer = self.http.post("/v3/kv/put", &self.body).await?;
         if answer.status != 200 {
-            bail!("a value was refused: {}", String::from_utf8_lossy(&answer.body));
+            bail!("put request failed: {}", String::from_utf8_lossy(&answer.body));
         }
         Ok(1)
     }
@@ -254,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_says_who_leads() {
+    fn parses_leader_from_status() {
         let body = br#"{"header":{"cluster_id":"1","member_id":"17","revision":"1","raft_term":"2"},"version":"3.4.23","leader":"17"}"#;
         let status = read_status(body).unwrap();
         assert_eq!(status.leader, status.header.member_id);
@@ -264,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_is_json_of_the_wanted_size() {
+    fn put_body_has_expected_key_and_size() {
         let body: serde_json::Value = serde_json::from_str(&put_body(7)).unwrap();
         assert_eq!(body["value"].as_str().unwrap().len(), VALUE_BYTES.div_ceil(3) * 4);
         assert_eq!(body["key"], "YmVuY2gvMDAwMDAwMDc=");

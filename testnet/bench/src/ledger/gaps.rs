@@ -1,4 +1,4 @@
-//! How long nothing is acknowledged after a leader was killed without warning.
+//! Failover benchmark: the time from killing the leader until the next write is acknowledged.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -11,39 +11,41 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::closed_loop::Client as _;
-use super::cluster::{Cluster, Putter, Side};
-use super::ours::{OneByOne, Ours, Payer, Watched};
+use super::cluster::{Cluster, PutClient, Side};
+use super::ours::{BenchContext, LedgerNetwork, Payer, SingleTransferClient};
 use super::runtime;
 use crate::tools::now;
 
-/// Between two tries to write.
+/// Interval between write attempts.
 const PACE: Duration = Duration::from_millis(20);
-/// A gap that is longer ends the measurement.
+/// The benchmark fails if a failover takes longer than this.
 const GAP_MAX: Duration = Duration::from_secs(20);
-/// Between a member that came back and the next kill.
+/// Pause between a member's restart and the next kill.
 const REST: Duration = Duration::from_secs(2);
 
-/// Gaps of both sides, in the order they came about, microseconds.
+/// Failover times of both systems, in microseconds and in the order measured.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Gaps {
-    /// From the kill until a transfer that was handed in after it is final at a validator that lives.
+pub struct FailoverTimes {
+    /// Failover times of our ledger. Each runs from the kill until a newly submitted transfer is final on a surviving
+    /// validator.
     pub ours_us: Vec<u64>,
-    /// From the kill until a value that was put after it is acknowledged by a member that lives; empty where etcd is not installed.
+    /// Failover times of etcd. Each runs from the kill until a surviving member acknowledges a new put. Empty if etcd
+    /// is not installed.
     pub etcd_us: Vec<u64>,
 }
 
-/// Kills the leader of either side `kills` times.
+/// Kills the leader of each system `kills` times and measures the failover.
 ///
 /// # Errors
-/// Nothing is acknowledged any more, or a member does not come back.
-pub fn run(dir: &Path, validators: usize, kills: usize, watched: &Watched) -> Result<Gaps> {
+/// Fails if writes do not resume or a member does not restart.
+pub fn run(dir: &Path, validators: usize, kills: usize, bench_context: &BenchContext) -> Result<FailoverTimes> {
     let runtime = runtime()?;
-    let mut gaps = Gaps::default();
+    let mut gaps = FailoverTimes::default();
     {
-        let mut ours = Ours::start(&dir.join("gaps"), validators, watched)?;
+        let mut ours = LedgerNetwork::start(&dir.join("gaps"), validators, bench_context)?;
         let mut payers = ours.payers();
         for _ in 0..kills {
-            watched.stop.check()?;
+            bench_context.stop.check()?;
             let gap = runtime.block_on(async {
                 tokio::time::sleep(REST).await;
                 let leader = ours.leader()?;
@@ -54,12 +56,12 @@ pub fn run(dir: &Path, validators: usize, kills: usize, watched: &Watched) -> Re
                 Ok::<_, anyhow::Error>(gap)
             })?;
             gaps.ours_us.push(micros(gap));
-            watched.console.text(&format!("ours: {gap:?}"));
+            bench_context.console.text(&format!("ours: {gap:?}"));
         }
     }
     let Some(mut etcd) = runtime.block_on(Cluster::start(Side::Etcd, &dir.join("gaps-etcd")))? else { return Ok(gaps) };
     for _ in 0..kills {
-        watched.stop.check()?;
+        bench_context.stop.check()?;
         let gap = runtime.block_on(async {
             tokio::time::sleep(REST).await;
             let leader = etcd.leader().await?;
@@ -70,12 +72,12 @@ pub fn run(dir: &Path, validators: usize, kills: usize, watched: &Watched) -> Re
             Ok::<_, anyhow::Error>(gap)
         })?;
         gaps.etcd_us.push(micros(gap));
-        watched.console.text(&format!("etcd: {gap:?}"));
+        bench_context.console.text(&format!("etcd: {gap:?}"));
     }
     Ok(gaps)
 }
 
-/// Tries to write again and again, each try on its own, until one succeeds.
+/// Starts an independent write attempt at each tick, and returns the time until the first one succeeds.
 async fn gap<F>(killed: Instant, mut attempt: impl FnMut(usize) -> F) -> Result<Duration>
 where
     F: Future<Output = Result<()>> + Send + 'static,
@@ -99,17 +101,17 @@ where
     };
     match timeout(GAP_MAX, first).await {
         Ok(gap) => Ok(gap),
-        Err(_) => bail!("nothing was acknowledged within {GAP_MAX:?} after the leader was killed"),
+        Err(_) => bail!("no write was acknowledged within {GAP_MAX:?} after the leader was killed"),
     }
 }
 
 async fn ours_try(api: Option<SocketAddr>, payer: Option<Payer>) -> Result<()> {
-    let (api, payer) = (api.context("nobody lives")?, payer.context("no payer is left")?);
-    OneByOne::connect(api, payer, 0).await?.once().await.map(drop)
+    let (api, payer) = (api.context("no validator is running")?, payer.context("no unused payer account is left")?);
+    SingleTransferClient::connect(api, payer, 0).await?.once().await.map(drop)
 }
 
 async fn etcd_try(member: Option<SocketAddr>, number: usize) -> Result<()> {
-    Putter::connect(member.context("nobody lives")?, number).await?.once().await.map(drop)
+    PutClient::connect(member.context("no member is running")?, number).await?.once().await.map(drop)
 }
 
 fn without(all: &[SocketAddr], gone: usize) -> Vec<SocketAddr> {
@@ -125,7 +127,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_success_ends_the_gap() {
+    async fn first_successful_write_ends_failover() {
         let start = now();
         let gap =
             gap(start, |number| async move { if number < 3 { bail!("no leader") } else { Ok(()) } }).await.unwrap();

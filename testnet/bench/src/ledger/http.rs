@@ -1,4 +1,4 @@
-//! One keep-alive HTTP/1.1 connection, for our API and etcd's alike: the client must cost both sides the same and little.
+//! A minimal HTTP/1.1 keep-alive client, used for both our API and etcd's so that client overhead is small and equal.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long an answer may take: longer than anybody is asked to wait.
+/// Response timeout. It exceeds the duration of any long-polling request in the benchmark.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
-/// Bytes of an answer, at most.
+/// Maximum response size, in bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// A connection.
+/// An HTTP/1.1 connection.
 #[derive(Debug)]
 pub struct Http {
     stream: TcpStream,
@@ -21,15 +21,15 @@ pub struct Http {
     read: Vec<u8>,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Its status code.
+    /// The HTTP status code.
     pub status: u16,
     pub body: Vec<u8>,
 }
 
-/// What the head of an answer says.
+/// A parsed response header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Head {
     status: u16,
@@ -38,20 +38,20 @@ struct Head {
 }
 
 impl Http {
-    /// Connects.
+    /// Connects to `host`.
     ///
     /// # Errors
-    /// Nobody listens there.
+    /// Fails if the TCP connection cannot be opened.
     pub async fn connect(host: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(host).await.with_context(|| format!("nobody listens at {host}"))?;
+        let stream = TcpStream::connect(host).await.with_context(|| format!("cannot connect to {host}"))?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, host, read: Vec::new() })
     }
 
-    /// Posts JSON and waits for the answer.
+    /// Sends a POST request with a JSON body and waits for the response.
     ///
     /// # Errors
-    /// The connection breaks, the answer can't be read or does not come.
+    /// Fails on a connection error, a malformed response or a timeout.
     pub async fn post(&mut self, path: &str, body: &str) -> Result<Answer> {
         let request = format!(
             "POST {path} HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -61,10 +61,10 @@ impl Http {
         self.exchange(&request).await
     }
 
-    /// Gets.
+    /// Sends a GET request and waits for the response.
     ///
     /// # Errors
-    /// As [`Self::post`].
+    /// Same as [`Self::post`].
     pub async fn get(&mut self, path: &str) -> Result<Answer> {
         self.exchange(&format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.host)).await
     }
@@ -75,7 +75,7 @@ impl Http {
             self.answer().await
         })
         .await
-        .with_context(|| format!("{} did not answer within {ANSWER_TIMEOUT:?}", self.host))?
+        .with_context(|| format!("{} did not respond within {ANSWER_TIMEOUT:?}", self.host))?
     }
 
     async fn answer(&mut self) -> Result<Answer> {
@@ -87,7 +87,7 @@ impl Http {
                 return Ok(Answer { status: head.status, body: body.to_vec() });
             }
             if self.read.len() > ANSWER_BYTES_MAX {
-                bail!("an answer of {} is longer than {ANSWER_BYTES_MAX} bytes", self.host);
+                bail!("response from {} exceeds {ANSWER_BYTES_MAX} bytes", self.host);
             }
             if self.stream.read_buf(&mut self.read).await? == 0 {
                 bail!("{} closed the connection", self.host);
@@ -96,10 +96,11 @@ impl Http {
     }
 }
 
-/// The head, once all of it is there.
+/// Parses the response header. Returns `None` while it is incomplete.
 fn parse_head(read: &[u8]) -> Result<Option<Head>> {
     let Some(end) = read.windows(4).position(|four| four == b"\r\n\r\n") else { return Ok(None) };
-    let head = std::str::from_utf8(read.get(..end).unwrap_or_default()).context("the head of an answer is not text")?;
+    let head =
+        std::str::from_utf8(read.get(..end).unwrap_or_default()).context("response header is not valid UTF-8")?;
     let mut lines = head.split("\r\n");
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|code| code.parse().ok());
     let length = lines.find_map(|line| {
@@ -108,7 +109,7 @@ fn parse_head(read: &[u8]) -> Result<Option<Head>> {
     });
     match (status, length) {
         (Some(status), Some(length)) => Ok(Some(Head { status, body_at: end + 4, length })),
-        _ => bail!("an answer without status or length: {head}"),
+        _ => bail!("response has no status or Content-Length: {head}"),
     }
 }
 
@@ -117,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_is_read_once_it_is_whole() {
+    fn parses_header_only_when_complete() {
         let answer = b"HTTP/1.1 202 Accepted\r\nX: 1\r\ncontent-LENGTH: 3\r\n\r\nabc";
         for cut in 0..answer.len() - 3 {
             assert_eq!(parse_head(&answer[..cut]).unwrap(), None, "{cut}");

@@ -1,4 +1,4 @@
-//! What this machine's cores could do at most: signatures made and verified, with nothing else to do.
+//! Upper bound on throughput, derived from this machine's signing and verification speed.
 
 use std::thread;
 use std::time::Duration;
@@ -10,24 +10,25 @@ use serde::Serialize;
 
 use crate::tools::now;
 
-/// Signatures verified in one go: as many as a full block holds.
+/// Signatures per batch verification, equal to the size of a full block.
 const BATCH: u32 = 1_000;
-/// How long each core verifies.
+/// Duration of the verification run on each core.
 const DURATION: Duration = Duration::from_secs(2);
 
-/// Signatures a second.
+/// Signature throughput of this machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Limit {
-    /// Cores that verified at once.
+pub struct CpuLimit {
+    /// Number of cores that verified in parallel.
     pub cores: usize,
-    /// Verified in batches by all of them together.
+    /// Signatures verified per second, in batches, by all cores together.
     pub verified_per_s: f64,
-    /// Made by one core.
+    /// Signatures created per second by one core.
     pub signed_per_s: f64,
 }
 
-impl Limit {
-    /// Transfers a second that a client could sign and so many replicas verify on these cores if nobody did anything else.
+impl CpuLimit {
+    /// Returns the CPU-bound limit on transfers per second. It assumes that each transfer costs only one signature and
+    /// `replicas` verifications.
     #[must_use]
     pub fn transfers_per_s(&self, replicas: usize) -> f64 {
         let cores = self.cores as f64;
@@ -35,12 +36,13 @@ impl Limit {
         cores / busy_s
     }
 
-    /// Measures.
+    /// Measures signing and verification throughput.
     ///
     /// # Errors
-    /// A signature made here does not hold.
+    /// Fails if a freshly created signature does not verify.
     pub fn measure() -> Result<Self> {
-        // Making a key costs as much as signing, and a client does it once.
+        // Generate the keys outside the timed section. Generating a key costs as much as signing, but a real client
+        // does it only once.
         let keys: Vec<SecretKey> = (0..BATCH).map(key).collect();
         let start = now();
         let batch: Vec<(PublicKey, Hash, Signature)> = keys.iter().map(signed).collect();
@@ -48,7 +50,8 @@ impl Limit {
         let cores = thread::available_parallelism()?.get();
         let counts = thread::scope(|scope| {
             let workers: Vec<_> = (0..cores).map(|_| scope.spawn(|| verify_for(&batch, DURATION))).collect();
-            let ended = workers.into_iter().map(|worker| worker.join().map_err(|_| anyhow!("a verifier ended badly")));
+            let ended =
+                workers.into_iter().map(|worker| worker.join().map_err(|_| anyhow!("a verifier thread panicked")));
             ended.map(|rate| rate?).collect::<Result<Vec<f64>>>()
         })?;
         Ok(Self { cores, verified_per_s: counts.iter().sum(), signed_per_s })
@@ -59,7 +62,7 @@ fn key(number: u32) -> SecretKey {
     SecretKey::from_seed(Hash::derive("mesh30k bench limit v1", &[&number.to_be_bytes()]).0)
 }
 
-/// A key's public half, a message of its own and the signature over it.
+/// Signs the hash of the public key. Returns the public key, the hash and the signature.
 fn signed(key: &SecretKey) -> (PublicKey, Hash, Signature) {
     let public = key.public();
     let message = Hash::of(&public.0);
@@ -72,7 +75,7 @@ fn verify_for(batch: &[(PublicKey, Hash, Signature)], duration: Duration) -> Res
     let (start, mut verified) = (now(), 0_usize);
     while now() - start < duration {
         if !verify_batch(&items) {
-            bail!("a signature made here does not hold");
+            bail!("a freshly created signature failed verification");
         }
         verified += items.len();
     }
@@ -84,9 +87,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_is_shared_by_the_replicas_and_the_client() {
-        // 25 us of a core to verify one, 50 us to sign one.
-        let limit = Limit { cores: 2, verified_per_s: 80_000.0, signed_per_s: 20_000.0 };
+    fn limit_accounts_for_replicas_and_client() {
+        // Verifying costs 25 us of CPU time, and signing 50 us.
+        let limit = CpuLimit { cores: 2, verified_per_s: 80_000.0, signed_per_s: 20_000.0 };
         assert!((limit.transfers_per_s(2) - 20_000.0).abs() < 1e-6);
         assert!((limit.transfers_per_s(4) - 2e6 / 150.0).abs() < 1e-6);
         let few: Vec<_> = (0..3).map(|number| signed(&key(number))).collect();

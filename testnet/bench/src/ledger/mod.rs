@@ -1,5 +1,13 @@
-//! `bench ledger`: writes that survive, signed transfers to final, a leader that dies; beside etcd and PostgreSQL, by one client
-//! program in one sitting.
+//! Ledger benchmark (`bench ledger`): compares the ledger with etcd and PostgreSQL.
+//!
+//! Each [`Part`] starts real server processes on this host. One client program drives all systems in the same session.
+//!
+//! - [`writes`]: durable replicated writes, compared with etcd. [`replica`] runs our Raft log without the ledger.
+//! - [`transfers`]: sustained signed transfers until finality, compared with PostgreSQL.
+//! - [`gaps`]: failover time after the leader is killed, compared with etcd.
+//! - [`catch_up`]: time to synchronise a large state.
+//!
+//! [`run`] returns the results as a [`LedgerReport`]. A comparison is skipped if the other system is not installed.
 
 pub mod catch_up;
 pub mod closed_loop;
@@ -25,28 +33,28 @@ use mesh30k_terminal::Console;
 use mesh30k_testnet::stop::StopFlag;
 
 use self::cluster::NO_ETCD;
-use self::limit::Limit;
-use self::ours::Watched;
+use self::limit::CpuLimit;
+use self::ours::BenchContext;
 use self::postgres::NO_POSTGRES;
 pub use self::result::LedgerReport;
 use crate::program;
 
-/// What is measured.
+/// A selectable part of the ledger benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// Replicated writes beside etcd.
+    /// Replicated writes, compared with etcd.
     Writes,
-    /// Signed transfers to final beside PostgreSQL.
+    /// Signed transfers until finality, compared with PostgreSQL.
     Transfers,
-    /// The gap after a leader was killed, beside etcd.
-    Gaps,
-    /// A node that joins a large state, and one that restarts with it.
+    /// Failover time after the leader is killed, compared with etcd.
+    FailoverTimes,
+    /// Time for a node to join or restart with a large state.
     CatchUp,
 }
 
 impl Part {
-    /// Everything.
-    pub const ALL: [Self; 4] = [Self::Writes, Self::Transfers, Self::Gaps, Self::CatchUp];
+    /// All parts.
+    pub const ALL: [Self; 4] = [Self::Writes, Self::Transfers, Self::FailoverTimes, Self::CatchUp];
 }
 
 impl std::str::FromStr for Part {
@@ -56,64 +64,65 @@ impl std::str::FromStr for Part {
         match text {
             "writes" => Ok(Self::Writes),
             "transfers" => Ok(Self::Transfers),
-            "gaps" => Ok(Self::Gaps),
+            "gaps" => Ok(Self::FailoverTimes),
             "catch-up" => Ok(Self::CatchUp),
-            _ => Err("the parts are writes, transfers, gaps and catch-up".to_owned()),
+            _ => Err("expected one of: writes, transfers, gaps, catch-up".to_owned()),
         }
     }
 }
 
-/// What is measured, how long and how often.
+/// Options of `bench ledger`.
 #[derive(Clone, Debug)]
 pub struct LedgerOptions {
-    /// Parts, in any order.
+    /// Parts to run, in any order.
     pub parts: Vec<Part>,
-    /// Length of each load of writes, after its warm-up.
+    /// Duration of each write measurement, excluding warm-up.
     pub writes: Duration,
-    /// Length of the transfers, after their warm-up.
+    /// Duration of each transfer measurement, excluding warm-up.
     pub transfers: Duration,
-    /// Validators of the transfers to final.
+    /// Validator counts at which to measure transfers.
     pub validators: Vec<usize>,
-    /// Leaders killed on either side.
+    /// Number of times to kill the leader of each system.
     pub kills: usize,
-    /// Accounts of the state that nodes catch up with.
+    /// Number of accounts in the state for the catch-up measurement.
     pub accounts: u64,
-    /// Runs of writes and transfers, of which the median is shown.
+    /// Number of write and transfer runs; the median is reported.
     pub runs: usize,
-    /// Text to standard error.
+    /// Whether to print text to stderr, which leaves stdout free for JSON.
     pub json: bool,
-    /// The program whose nodes are measured; the `mesh30k` beside this one when none is given.
+    /// Node binary to measure. Defaults to the `mesh30k` next to this executable.
     pub program: Option<PathBuf>,
-    /// Where CSV and JSON go; nowhere when none is given.
+    /// Directory for CSV and JSON output. If `None`, no files are written.
     pub out: Option<PathBuf>,
 }
 
-/// Validators whose leader is killed: as many as stay live without one.
+/// Number of validators in the failover measurement. Four is the minimum that keeps a quorum when one validator is
+/// down.
 const GAP_VALIDATORS: usize = 4;
-/// Nodes that join a large state and restarts with it, one after the other.
+/// Number of times that the catch-up measurement repeats the join and the restart.
 const RESTARTS: usize = 3;
 
-/// Measures.
+/// Runs the selected parts of the benchmark.
 ///
 /// # Errors
-/// Something measured went wrong: a figure would mean nothing.
+/// Fails if any measured operation fails, because the results would be invalid.
 pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
     let program = program::mesh30k(options.program.as_deref())?;
-    let stop = StopFlag::install().context("listening to Ctrl-C")?;
-    let watched = Watched { program, console: Console::new(options.json), stop };
-    let mut report = LedgerReport { limit: Limit::measure()?, ..LedgerReport::default() };
+    let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
+    let bench_context = BenchContext { program, console: Console::new(options.json), stop };
+    let mut report = LedgerReport { limit: CpuLimit::measure()?, ..LedgerReport::default() };
     let repeats = options.parts.iter().any(|part| matches!(part, Part::Writes | Part::Transfers));
     for run in (1..=options.runs).filter(|_| repeats) {
-        watched.console.text(&format!("run {run} of {}", options.runs));
-        measure_once(options, &mut report, &watched)?;
+        bench_context.console.text(&format!("run {run} of {}", options.runs));
+        measure_once(options, &mut report, &bench_context)?;
     }
-    if options.parts.contains(&Part::Gaps) {
+    if options.parts.contains(&Part::FailoverTimes) {
         let folder = Folder::new()?;
-        report.gaps = gaps::run(&folder.0, GAP_VALIDATORS, options.kills, &watched)?;
+        report.gaps = gaps::run(&folder.0, GAP_VALIDATORS, options.kills, &bench_context)?;
     }
     if options.parts.contains(&Part::CatchUp) {
         let folder = Folder::new()?;
-        report.catch_up = catch_up::run(&folder.0, options.accounts, RESTARTS, &watched)?;
+        report.catch_up = catch_up::run(&folder.0, options.accounts, RESTARTS, &bench_context)?;
     }
     if let Some(out) = &options.out {
         report.write(out)?;
@@ -121,12 +130,12 @@ pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
     Ok(report)
 }
 
-fn measure_once(options: &LedgerOptions, report: &mut LedgerReport, watched: &Watched) -> Result<()> {
+fn measure_once(options: &LedgerOptions, report: &mut LedgerReport, bench_context: &BenchContext) -> Result<()> {
     if options.parts.contains(&Part::Writes) {
         let folder = Folder::new()?;
-        let writes = writes::run(&folder.0, options.writes, watched)?;
+        let writes = writes::run(&folder.0, options.writes, bench_context)?;
         if writes.etcd.is_empty() {
-            watched.console.text(NO_ETCD);
+            bench_context.console.text(NO_ETCD);
         }
         report.writes.push(writes);
     }
@@ -135,34 +144,34 @@ fn measure_once(options: &LedgerOptions, report: &mut LedgerReport, watched: &Wa
     }
     for validators in &options.validators {
         let folder = Folder::new()?;
-        let done = transfers::ours(&folder.0, *validators, options.transfers, watched)?;
-        watched.console.text(&format!("{validators} validators: {:.0} transfers/s to final", done.load.per_s()));
+        let done = transfers::ours(&folder.0, *validators, options.transfers, bench_context)?;
+        bench_context.console.text(&format!("{validators} validators: {:.0} finalised transfers/s", done.load.per_s()));
         report.transfers.push(done);
     }
     let folder = Folder::new()?;
     match transfers::postgres(&folder.0, options.transfers)? {
         Some(done) => {
-            watched.console.text(&format!("PostgreSQL: {:.0} transfers/s", done.load.per_s()));
+            bench_context.console.text(&format!("PostgreSQL: {:.0} transfers/s", done.load.per_s()));
             report.postgres.push(done);
         }
-        None => watched.console.text(NO_POSTGRES),
+        None => bench_context.console.text(NO_POSTGRES),
     }
     Ok(())
 }
 
-/// The client program takes one core at most.
+/// Builds a single-threaded runtime, so that the clients use at most one core.
 fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().context("starting the clients")
+    tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start the client runtime")
 }
 
-/// A folder that goes away with what lies in it.
+/// A temporary directory, deleted with its contents on drop.
 struct Folder(PathBuf);
 
 impl Folder {
     fn new() -> Result<Self> {
         let path = std::env::temp_dir().join(format!("mesh30k-bench-ledger-{}", std::process::id()));
-        std::fs::create_dir_all(&path).with_context(|| format!("making {}", path.display()))?;
-        // PostgreSQL's user has to find its own folder in it.
+        std::fs::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        // The `postgres` user must be able to reach its data directory inside this one.
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
         Ok(Self(path))
     }

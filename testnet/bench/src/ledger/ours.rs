@@ -1,13 +1,13 @@
-//! Our side: validators as processes, accounts with money, clients that sign.
+//! The mesh30k side of the ledger benchmark: validator processes, funded accounts and signing clients.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_api::client::ApiClient;
-use mesh30k_api::client::wallet::Wallet;
 use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, TransactionRow};
+use mesh30k_client::ApiClient;
+use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{BatchTransfer, Operation, Transfer, TransferItem};
@@ -16,7 +16,7 @@ use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::Console;
-use mesh30k_testnet::launcher::{Environment, Fleet};
+use mesh30k_testnet::launcher::{Fleet, ResourceProfile};
 use mesh30k_testnet::layout::{Layout, NodeLayout, USERS};
 use mesh30k_testnet::ready;
 use mesh30k_testnet::size::Size;
@@ -25,44 +25,44 @@ use mesh30k_testnet::stop::StopFlag;
 use super::closed_loop::Client;
 use super::http::Http;
 
-/// Accounts that pay each other.
+/// Number of accounts that pay each other.
 pub const ACCOUNTS: u64 = 3_000;
-/// What each begins with.
+/// Opening balance of each account.
 const OPENING: Uftns = Uftns::ftns(100);
-/// The most one transfer may cost: the base fee rises while blocks are full.
+/// Fee limit per transfer. It leaves room for the base fee to rise while blocks are full.
 const FEE_LIMIT: Uftns = Uftns(100_000);
-/// How long a transfer stays valid, ms.
+/// Validity period of a transfer, in milliseconds.
 const VALIDITY_MS: u64 = 120_000;
-/// How long a client asks to wait for its transfers to be final, ms.
+/// Timeout for finality, in milliseconds. It is passed to the node as `wait_ms`.
 const WAIT_MS: u64 = 30_000;
-/// Accounts that one transaction pays, and such transactions under way at once.
+/// Number of recipients per funding transaction.
 const PAID_AT_ONCE: usize = 500;
 const PAYMENTS_UNDER_WAY: usize = 16;
-/// How long those may take.
+/// Timeout for a round of funding transactions.
 const FUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a node may take to come back: this many looks, and the pause between two.
+/// Maximum number of polls while waiting for a node to restart.
 const RESTART_TRIES: u32 = 300;
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a run of nodes needs of the bench around it.
-pub struct Watched {
-    /// The program whose nodes are measured.
+/// Context shared by all measurements that start nodes.
+pub struct BenchContext {
+    /// The node binary to measure.
     pub program: PathBuf,
-    /// Where progress is told.
+    /// Destination for progress output.
     pub console: Console,
-    /// Somebody asked to end.
+    /// Set when the user interrupts the benchmark.
     pub stop: StopFlag,
 }
 
 /// A running network of validators.
-pub struct Ours {
+pub struct LedgerNetwork {
     fleet: Fleet,
     layout: Layout,
     context: ChainContext,
 }
 
-/// An account that signs by itself.
+/// An account with its signing key and next nonce.
 #[derive(Clone, Debug)]
 pub struct Payer {
     key: SecretKey,
@@ -72,7 +72,8 @@ pub struct Payer {
 }
 
 impl Payer {
-    /// The account number `number`, which nobody used before.
+    /// Derives a test account from the index `number`. The nonce starts at zero, so the account must not have sent any
+    /// transaction.
     #[must_use]
     pub fn new(number: u64, context: ChainContext) -> Self {
         let key = SecretKey::from_seed(Hash::derive("mesh30k bench payer v1", &[&number.to_be_bytes()]).0);
@@ -95,43 +96,48 @@ impl Payer {
     }
 }
 
-impl Ours {
-    /// Starts `validators` processes in `dir` and gives every account money.
+impl LedgerNetwork {
+    /// Starts `validators` validator processes in `dir` and funds all accounts.
     ///
     /// # Errors
-    /// They don't come up, or the accounts can't be funded.
-    pub fn start(dir: &Path, validators: usize, watched: &Watched) -> Result<Self> {
-        let ours = Self::form(dir, Size::new(validators, validators, u32::try_from(validators)?)?, watched)?;
+    /// Fails if the validators do not start or the accounts cannot be funded.
+    pub fn start(dir: &Path, validators: usize, bench_context: &BenchContext) -> Result<Self> {
+        let ours = Self::form(dir, Size::new(validators, validators, u32::try_from(validators)?)?, bench_context)?;
         let accounts = (0..ACCOUNTS).map(|number| Payer::new(number, ours.context).account);
-        ours.pay(accounts, OPENING, watched)?;
+        ours.pay(accounts, OPENING, bench_context)?;
         Ok(ours)
     }
 
-    /// Starts a network of this size in `dir`.
+    /// Starts a network of the given size in `dir` and waits until it is ready.
     ///
     /// # Errors
-    /// It does not come up.
-    pub fn form(dir: &Path, size: Size, watched: &Watched) -> Result<Self> {
-        let Watched { program, console, stop } = watched;
+    /// Fails if the network does not start.
+    pub fn form(dir: &Path, size: Size, bench_context: &BenchContext) -> Result<Self> {
+        let BenchContext { program, console, stop } = bench_context;
         let layout = Layout::create(dir, size)?;
         let started_us = monotonic_us();
-        let mut fleet = Fleet::start_in(&layout, program, Environment::Roomy)?;
-        ready::wait(&mut fleet, &layout, console, stop, started_us).context("forming")?;
+        let mut fleet = Fleet::start_in(&layout, program, ResourceProfile::Dedicated)?;
+        ready::wait(&mut fleet, &layout, console, stop, started_us).context("the mesh failed to start")?;
         let context = layout.genesis.context();
         Ok(Self { fleet, layout, context })
     }
 
-    /// Pays each account so much; returns when all of it is final.
+    /// Pays `amount` to each account and waits until all payments are final.
     ///
     /// # Errors
-    /// A payment is refused, or not final in time.
-    pub fn pay(&self, accounts: impl Iterator<Item = AccountId>, amount: Uftns, watched: &Watched) -> Result<()> {
+    /// Fails if a payment is rejected or is not final before the timeout.
+    pub fn pay(
+        &self,
+        accounts: impl Iterator<Item = AccountId>,
+        amount: Uftns,
+        bench_context: &BenchContext,
+    ) -> Result<()> {
         let [(alice, _), _] = USERS;
         let wallet = Wallet::open(ApiClient::new(&self.api_url(1)?), self.layout.unlock(alice)?)?;
         let mut accounts = accounts.peekable();
         let mut nonce = wallet.row()?.next_nonce;
         while accounts.peek().is_some() {
-            watched.stop.check()?;
+            bench_context.stop.check()?;
             let mut last = None;
             for _ in 0..PAYMENTS_UNDER_WAY {
                 let transfers: Vec<_> =
@@ -151,87 +157,87 @@ impl Ours {
         Ok(())
     }
 
-    /// All accounts, in order.
+    /// Returns all accounts, in order.
     #[must_use]
     pub fn payers(&self) -> Vec<Payer> {
         (0..ACCOUNTS).map(|number| Payer::new(number, self.context)).collect()
     }
 
-    /// The nodes' processes.
+    /// Returns the process id of each node.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         self.fleet.processes().iter().map(mesh30k_testnet::process::NodeProcess::pid).collect()
     }
 
-    /// Where each node's API listens.
+    /// Returns the API address of each node.
     #[must_use]
     pub fn apis(&self) -> Vec<SocketAddr> {
         self.layout.nodes.iter().map(|node| node.api).collect()
     }
 
-    /// The node that leads, from 1.
+    /// Returns the leader's node number, starting at 1.
     ///
     /// # Errors
-    /// None of the nodes knows.
+    /// Fails if no node reports a leader.
     pub fn leader(&self) -> Result<u32> {
         let ask = |node: &NodeLayout| {
             let client = ApiClient::with_timeout(&node.api_url(), Duration::from_secs(2));
             client.status().ok().and_then(|status| status.leader)
         };
-        let NodeId(leader) = self.layout.nodes.iter().find_map(ask).context("no node knows who leads")?;
+        let NodeId(leader) = self.layout.nodes.iter().find_map(ask).context("no node reports a leader")?;
         Ok(u32::try_from(leader)?)
     }
 
-    /// Where the leader's API listens.
+    /// Returns the leader's API address.
     ///
     /// # Errors
-    /// As [`Self::leader`].
+    /// Same as [`Self::leader`].
     pub fn leader_api(&self) -> Result<SocketAddr> {
         Ok(self.node(self.leader()?)?.api)
     }
 
-    /// Where a node lives.
+    /// Returns a node's paths and addresses.
     ///
     /// # Errors
-    /// There is no such node.
+    /// Fails if the node does not exist.
     pub fn node(&self, number: u32) -> Result<&NodeLayout> {
         self.layout
             .nodes
             .iter()
             .find(|node| node.number == number)
-            .with_context(|| format!("there is no node {number}"))
+            .with_context(|| format!("node {number} does not exist"))
     }
 
-    /// The address of a node's API.
+    /// Returns the URL of a node's API.
     ///
     /// # Errors
-    /// There is no such node.
+    /// Fails if the node does not exist.
     pub fn api_url(&self, number: u32) -> Result<String> {
         Ok(self.node(number)?.api_url())
     }
 
-    /// Ends a node without warning.
+    /// Kills a node with SIGKILL.
     ///
     /// # Errors
-    /// There is no such node.
+    /// Fails if the node does not exist.
     pub fn kill(&mut self, number: u32) -> Result<()> {
         self.fleet.process_mut(number).context("no such node")?.kill();
         Ok(())
     }
 
-    /// Starts a node again that was ended.
+    /// Restarts a stopped node without waiting for it.
     ///
     /// # Errors
-    /// There is no such node, or it can't be started.
+    /// Fails if the node does not exist or cannot be started.
     pub fn launch(&mut self, number: u32) -> Result<()> {
         let node = self.node(number)?.clone();
         self.fleet.restart(&node)
     }
 
-    /// As [`Self::launch`], and waits until it answers.
+    /// Like [`Self::launch`], but waits until the node reports a leader.
     ///
     /// # Errors
-    /// It does not come up.
+    /// Fails if the node is not ready before the timeout.
     pub fn restart(&mut self, number: u32) -> Result<()> {
         self.launch(number)?;
         let client = ApiClient::with_timeout(&self.api_url(number)?, Duration::from_secs(2));
@@ -241,12 +247,12 @@ impl Ours {
             }
             std::thread::sleep(RESTART_PAUSE);
         }
-        bail!("node {number} does not answer after {:?}", RESTART_PAUSE * RESTART_TRIES)
+        bail!("node {number} is not ready {:?} after its restart", RESTART_PAUSE * RESTART_TRIES)
     }
 }
 
-/// A client that writes one transfer at a time and waits until it is final.
-pub struct OneByOne {
+/// A client that submits one transfer at a time and waits until it is final.
+pub struct SingleTransferClient {
     http: Http,
     path: String,
     payer: Payer,
@@ -254,11 +260,11 @@ pub struct OneByOne {
     memo: String,
 }
 
-impl OneByOne {
-    /// A client of the node at `api`.
+impl SingleTransferClient {
+    /// Connects to the node at `api`.
     ///
     /// # Errors
-    /// It does not listen.
+    /// Fails if the connection cannot be opened.
     pub async fn connect(api: SocketAddr, payer: Payer, memo_bytes: usize) -> Result<Self> {
         let (http, path) = (Http::connect(api).await?, format!("/v1/transactions?wait_ms={WAIT_MS}"));
         let to = payer.account;
@@ -266,7 +272,7 @@ impl OneByOne {
     }
 }
 
-impl Client for OneByOne {
+impl Client for SingleTransferClient {
     async fn once(&mut self) -> Result<u64> {
         let signed = self.payer.transfer(self.to, &self.memo);
         let body = serde_json::to_string(&HexBody { hex: hex::encode(signed.to_bytes()) })?;
@@ -274,13 +280,13 @@ impl Client for OneByOne {
         let row: Option<TransactionRow> = serde_json::from_slice(&answer.body).ok();
         match row {
             Some(row) if row.succeeded == Some(true) => Ok(1),
-            _ => bail!("a transfer did not become final: {}", String::from_utf8_lossy(&answer.body)),
+            _ => bail!("transfer was not finalised: {}", String::from_utf8_lossy(&answer.body)),
         }
     }
 }
 
-/// A client that writes a batch of transfers of many senders and waits until all are final.
-pub struct InBatches {
+/// A client that submits batches of transfers from many senders and waits until each batch is final.
+pub struct BatchTransferClient {
     http: Http,
     path: String,
     payers: Vec<Payer>,
@@ -288,24 +294,24 @@ pub struct InBatches {
     batch: usize,
 }
 
-impl InBatches {
-    /// A client of the node at `api` that signs for `payers` in turn.
+impl BatchTransferClient {
+    /// Connects to the node at `api`. The client signs for `payers` in round-robin order.
     ///
     /// # Errors
-    /// It does not listen.
+    /// Fails if the connection cannot be opened.
     pub async fn connect(api: SocketAddr, payers: Vec<Payer>, batch: usize) -> Result<Self> {
         let (http, path) = (Http::connect(api).await?, format!("/v1/transactions/batch?wait_ms={WAIT_MS}"));
         Ok(Self { http, path, payers, next: 0, batch })
     }
 }
 
-impl Client for InBatches {
+impl Client for BatchTransferClient {
     async fn once(&mut self) -> Result<u64> {
         let mut body = BatchBody { hex: Vec::with_capacity(self.batch) };
         for _ in 0..self.batch {
-            let to = self.payers.get((self.next + 1) % self.payers.len()).context("no payers")?.account;
+            let to = self.payers.get((self.next + 1) % self.payers.len()).context("no payer accounts")?.account;
             let count = self.payers.len();
-            let payer = self.payers.get_mut(self.next % count).context("no payers")?;
+            let payer = self.payers.get_mut(self.next % count).context("no payer accounts")?;
             body.hex.push(hex::encode(payer.transfer(to, "").to_bytes()));
             self.next += 1;
         }
@@ -313,7 +319,7 @@ impl Client for InBatches {
         let done: Option<BatchAnswer> = serde_json::from_slice(&answer.body).ok();
         match done {
             Some(done) if done.succeeded == self.batch => Ok(done.succeeded as u64),
-            _ => bail!("a batch did not become final: {}", String::from_utf8_lossy(&answer.body)),
+            _ => bail!("batch was not finalised: {}", String::from_utf8_lossy(&answer.body)),
         }
     }
 }

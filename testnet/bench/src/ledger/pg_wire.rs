@@ -1,4 +1,4 @@
-//! As much of PostgreSQL's protocol (version 3) as one kind of transaction needs: prepared statements, all of them sent in one go.
+//! A minimal client for PostgreSQL's wire protocol (version 3), with pipelined prepared statements.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,36 +8,36 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long an answer may take.
+/// Response timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(40);
-/// Version 3.0.
+/// Protocol version 3.0.
 const PROTOCOL: u32 = 196_608;
-/// Bytes of one message, at most.
+/// Maximum message size, in bytes.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// A connection whose user needs no password.
+/// A connection that uses `trust` authentication (no password).
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
     read: Vec<u8>,
 }
 
-/// What was said so far.
+/// The state of a partly received response.
 #[derive(Debug, PartialEq, Eq)]
 enum Progress {
-    /// More is to come.
+    /// The response is incomplete.
     Open,
-    /// Ready for the next; so many bytes were read.
+    /// The server sent `ReadyForQuery`. Holds the number of bytes consumed.
     Ready(usize),
 }
 
 impl Connection {
-    /// Connects to database and user `postgres`.
+    /// Connects to the database `postgres` as user `postgres`.
     ///
     /// # Errors
-    /// It does not listen, or wants a password.
+    /// Fails if the connection cannot be opened or the server requires a password.
     pub async fn open(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(address).await.with_context(|| format!("nobody listens at {address}"))?;
+        let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
         let mut connection = Self { stream, read: Vec::new() };
         let mut body = PROTOCOL.to_be_bytes().to_vec();
@@ -48,20 +48,20 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Runs statements in text.
+    /// Runs SQL with the simple query protocol.
     ///
     /// # Errors
-    /// The server refuses one.
+    /// Fails if the server rejects a statement.
     pub async fn simple(&mut self, sql: &str) -> Result<()> {
         let mut bytes = Vec::new();
         message(&mut bytes, b'Q', &[sql.as_bytes(), b"\0"]);
         self.exchange(&bytes).await
     }
 
-    /// Prepares a statement under a name.
+    /// Prepares a named statement.
     ///
     /// # Errors
-    /// The server refuses it.
+    /// Fails if the server rejects the statement.
     pub async fn prepare(&mut self, name: &str, sql: &str) -> Result<()> {
         let mut bytes = Vec::new();
         message(&mut bytes, b'P', &[name.as_bytes(), b"\0", sql.as_bytes(), b"\0\0\0"]);
@@ -69,10 +69,10 @@ impl Connection {
         self.exchange(&bytes).await
     }
 
-    /// Runs prepared statements with their parameters as text, in one go.
+    /// Executes prepared statements with text parameters in one round trip.
     ///
     /// # Errors
-    /// The server refuses one.
+    /// Fails if the server rejects a statement.
     pub async fn execute(&mut self, statements: &[(&str, &[String])]) -> Result<()> {
         self.exchange(&executions(statements)).await
     }
@@ -91,7 +91,7 @@ impl Connection {
             }
         })
         .await
-        .with_context(|| format!("PostgreSQL did not answer within {ANSWER_TIMEOUT:?}"))?
+        .with_context(|| format!("PostgreSQL did not respond within {ANSWER_TIMEOUT:?}"))?
     }
 }
 
@@ -126,7 +126,7 @@ fn length(body: &[u8]) -> Vec<u8> {
     u32::try_from(body.len() + 4).unwrap_or(u32::MAX).to_be_bytes().to_vec()
 }
 
-/// Looks through what was read.
+/// Scans the received bytes for the end of the response or an error.
 fn progress(read: &[u8]) -> Result<Progress> {
     let mut at = 0;
     loop {
@@ -135,24 +135,26 @@ fn progress(read: &[u8]) -> Result<Progress> {
             return Ok(Progress::Open);
         };
         if !(4..=MESSAGE_BYTES_MAX).contains(&length) {
-            bail!("PostgreSQL sent a message of {length} bytes");
+            bail!("PostgreSQL sent an invalid message length of {length} bytes");
         }
         let Some(body) = sized.get(4..length) else { return Ok(Progress::Open) };
         at += 1 + length;
         match kind {
             b'Z' => return Ok(Progress::Ready(at)),
             b'E' => bail!("PostgreSQL: {}", sentence(body)),
-            b'R' if body != [0; 4] => bail!("PostgreSQL wants a password; it should trust this machine"),
+            b'R' if body != [0; 4] => {
+                bail!("PostgreSQL requires a password; expected trust authentication for local connections")
+            }
             _ => {}
         }
     }
 }
 
-/// The sentence of an error, which has the field `M`.
+/// Returns the message (field `M`) of an error response.
 fn sentence(body: &[u8]) -> String {
     let mut fields = body.split(|byte| *byte == 0);
     let sentence = fields.find_map(|field| field.strip_prefix(b"M"));
-    String::from_utf8_lossy(sentence.unwrap_or(b"an error without words")).into_owned()
+    String::from_utf8_lossy(sentence.unwrap_or(b"error without a message")).into_owned()
 }
 
 #[cfg(test)]
@@ -160,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_ends_when_the_server_is_ready() {
+    fn response_ends_at_ready_for_query() {
         let mut read = Vec::new();
         message(&mut read, b'R', &[&[0; 4]]);
         message(&mut read, b'S', &[b"a\0b\0"]);
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn executions_are_framed_as_the_protocol_says() {
+    fn encodes_bind_execute_and_sync() {
         let parameters = ["7".to_owned()];
         let bytes = executions(&[("u", &parameters)]);
         let bind: &[u8] = b"B\0\0\0\x12\0u\0\0\0\0\x01\0\0\0\x017\0\0";

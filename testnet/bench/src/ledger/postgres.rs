@@ -1,4 +1,4 @@
-//! PostgreSQL: a primary with two synchronous standbys, from Debian's package.
+//! PostgreSQL baseline: a primary with two synchronous standbys, from Debian's package.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,52 +15,53 @@ use rustix::process::Signal;
 use super::closed_loop::Client;
 use super::ours::ACCOUNTS;
 use super::pg_wire::Connection;
-use crate::rival::Rival;
-use crate::tools::Numbers;
+use crate::baseline_server::BaselineServer;
+use crate::tools::SplitMix64;
 
-/// Where Debian puts the programs, one folder a version.
+/// Debian installs the binaries here, with one subdirectory per version.
 const VERSIONS: &str = "/usr/lib/postgresql";
-/// What to do where there is none.
+/// Message shown when PostgreSQL is not installed.
 pub const NO_POSTGRES: &str =
-    "PostgreSQL is not installed, so ours stands alone; `apt-get install postgresql` puts it beside.";
-/// Standbys that have every transaction on disk before it is answered.
+    "PostgreSQL is not installed; skipping the comparison. Install it with `apt-get install postgresql`.";
+/// Names of the synchronous standbys. A commit returns only after both have written it to disk.
 const STANDBYS: [&str; 2] = ["s1", "s2"];
-/// Copies of the data.
+/// Number of copies of the data.
 pub const REPLICAS: usize = STANDBYS.len() + 1;
-/// How long a server may take to accept clients: this many looks, and the pause between two.
+/// Maximum number of connection attempts while a server starts.
 const TRIES: u32 = 200;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A running primary with its standbys, which end before it.
+/// A running primary and its standbys. On drop, the standbys stop first.
 pub struct Postgres {
-    servers: Vec<Rival>,
+    servers: Vec<BaselineServer>,
     address: SocketAddr,
 }
 
-/// The user that the servers run as, for they refuse root.
+/// The Unix user for the server processes. PostgreSQL refuses to run as root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct User {
     uid: u32,
     gid: u32,
 }
 
-/// Programs and who runs them.
+/// The directory of the PostgreSQL binaries, and the user to run them as.
 struct Tools {
     programs: PathBuf,
     user: Option<User>,
 }
 
 impl Postgres {
-    /// Starts one with its data in `dir`; nothing if the programs are not installed.
+    /// Starts the servers with their data in `dir`. Returns `None` if PostgreSQL is not installed.
     ///
     /// # Errors
-    /// They are there and do not come up.
+    /// Fails if PostgreSQL is installed but does not start.
     pub async fn start(dir: &Path) -> Result<Option<Self>> {
         let Some(tools) = Tools::find()? else { return Ok(None) };
         fs::create_dir_all(dir)?;
         fs::set_permissions(dir, fs::Permissions::from_mode(0o755))?;
         if let Some(user) = tools.user {
-            chown(dir, Some(user.uid), Some(user.gid)).with_context(|| format!("giving {} away", dir.display()))?;
+            chown(dir, Some(user.uid), Some(user.gid))
+                .with_context(|| format!("cannot change the owner of {}", dir.display()))?;
         }
         let mut ports = Ports::default();
         let (primary, port) = (dir.join("primary"), ports.free()?);
@@ -84,10 +85,10 @@ impl Postgres {
         Ok(Some(postgres))
     }
 
-    /// A new connection with its statements prepared; waits until the server accepts clients.
+    /// Opens a connection, retrying until the server accepts clients.
     ///
     /// # Errors
-    /// It does not.
+    /// Returns the last connection error once all attempts have failed.
     pub async fn connect(&self) -> Result<Connection> {
         let mut last = None;
         for _ in 0..TRIES {
@@ -97,10 +98,10 @@ impl Postgres {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        Err(last.context("PostgreSQL was never asked")?)
+        Err(last.context("no connection to PostgreSQL was attempted")?)
     }
 
-    /// Accounts with money. This waits for both standbys, as every transaction does.
+    /// Creates and funds the accounts. Like every transaction, this waits for both standbys.
     async fn fill(&self) -> Result<()> {
         let sql = format!(
             "CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL); \
@@ -115,8 +116,8 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // A server that is killed leaves its shared memory behind; one that is told to quit at once does not.
-        self.servers.iter_mut().rev().for_each(|server| server.ask_to_end(Signal::QUIT));
+        // Use SIGQUIT (immediate shutdown), because SIGKILL would leak the server's shared memory.
+        self.servers.iter_mut().rev().for_each(|server| server.terminate(Signal::QUIT));
     }
 }
 
@@ -131,7 +132,8 @@ impl Tools {
             return Ok(Some(Self { programs, user: None }));
         }
         let passwd = fs::read_to_string("/etc/passwd")?;
-        let user = user_of(&passwd, "postgres").context("there is no user `postgres`, and PostgreSQL refuses root")?;
+        let user = user_of(&passwd, "postgres")
+            .context("user `postgres` does not exist, and PostgreSQL cannot run as root")?;
         Ok(Some(Self { programs, user: Some(user) }))
     }
 
@@ -147,14 +149,14 @@ impl Tools {
     fn run(&self, program: &str, arguments: impl FnOnce(&mut Command)) -> Result<()> {
         let mut command = self.command(program);
         arguments(&mut command);
-        let output = command.stdin(Stdio::null()).output().with_context(|| format!("{program} can't be started"))?;
+        let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {program}"))?;
         if !output.status.success() {
             bail!("{program} failed ({}): {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
         }
         Ok(())
     }
 
-    fn serve(&self, data: &Path, port: u16, more: &[&str]) -> Result<Rival> {
+    fn serve(&self, data: &Path, port: u16, more: &[&str]) -> Result<BaselineServer> {
         let mut command = self.command("postgres");
         command.arg("-D").arg(data);
         let port = format!("port={port}");
@@ -171,8 +173,8 @@ impl Tools {
         for setting in settings.iter().chain(more) {
             command.args(["-c", setting]);
         }
-        // Whether it accepts clients is seen by connecting.
-        Rival::start(&mut command, || true)?.context("postgres vanished")
+        // The caller detects readiness by connecting.
+        BaselineServer::start(&mut command, || true)?.context("the postgres binary no longer exists")
     }
 }
 
@@ -182,38 +184,38 @@ fn user_of(passwd: &str, name: &str) -> Option<User> {
     Some(User { uid: fields.next()?.parse().ok()?, gid: fields.next()?.parse().ok()? })
 }
 
-/// A client that makes one transfer after the other: two updates and an insert in a transaction, sent in one go.
-pub struct Transferrer {
+/// A client that makes one transfer at a time. Each is a pipelined transaction with two updates and an insert.
+pub struct PostgresClient {
     connection: Connection,
-    numbers: Numbers,
+    numbers: SplitMix64,
 }
 
-impl Transferrer {
-    /// A client with its own choice of accounts.
+impl PostgresClient {
+    /// Prepares the statements. `seed` determines which accounts the client picks.
     ///
     /// # Errors
-    /// The server refuses a statement.
+    /// Fails if the server rejects a statement.
     pub async fn new(mut connection: Connection, seed: u64) -> Result<Self> {
         connection.prepare("begin", "BEGIN").await?;
         connection.prepare("move", "UPDATE accounts SET balance = balance + $2 WHERE id = $1").await?;
         connection.prepare("note", "INSERT INTO history (payer, payee, amount) VALUES ($1, $2, $3)").await?;
         connection.prepare("commit", "COMMIT").await?;
-        Ok(Self { connection, numbers: Numbers::new(seed) })
+        Ok(Self { connection, numbers: SplitMix64::new(seed) })
     }
 }
 
-/// From whom to whom, never the same.
-fn pair(numbers: &mut Numbers) -> (u64, u64) {
+/// Picks a random payer and a different payee.
+fn pair(numbers: &mut SplitMix64) -> (u64, u64) {
     let from = numbers.below(ACCOUNTS);
     (from, (from + 1 + numbers.below(ACCOUNTS - 1)) % ACCOUNTS)
 }
 
-impl Client for Transferrer {
+impl Client for PostgresClient {
     async fn once(&mut self) -> Result<u64> {
         let (from, to) = pair(&mut self.numbers);
         let (out, into) = ([from.to_string(), "-1".to_owned()], [to.to_string(), "1".to_owned()]);
         let note = [from.to_string(), to.to_string(), "1".to_owned()];
-        // Everybody locks the lower account first, so that no two wait for each other.
+        // Always lock the lower account id first, to avoid deadlocks.
         let (first, second) = if from < to { (&out, &into) } else { (&into, &out) };
         let statements: [(&str, &[String]); 5] =
             [("begin", &[]), ("move", first), ("move", second), ("note", &note), ("commit", &[])];
@@ -227,15 +229,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_user_is_found_by_its_whole_name() {
+    fn finds_user_by_exact_name() {
         let passwd = "root:x:0:0::/root:/bin/sh\npostgresql:x:1:1::/:/bin/sh\npostgres:x:105:110:,,,:/var:/bin/bash\n";
         assert_eq!(user_of(passwd, "postgres"), Some(User { uid: 105, gid: 110 }));
         assert_eq!(user_of(passwd, "post"), None);
     }
 
     #[test]
-    fn nobody_pays_himself() {
-        let mut numbers = Numbers::new(3);
+    fn payer_and_payee_differ() {
+        let mut numbers = SplitMix64::new(3);
         for _ in 0..1_000 {
             let (from, to) = pair(&mut numbers);
             assert!(from != to && from < ACCOUNTS && to < ACCOUNTS);

@@ -1,4 +1,4 @@
-//! What was measured, for people and for programs.
+//! Ledger benchmark results as text, JSON and CSV.
 
 use std::fs;
 use std::path::Path;
@@ -10,31 +10,31 @@ use serde::Serialize;
 use super::catch_up::CatchUp;
 use super::closed_loop::Load;
 use super::cluster::{MEMBERS, NO_ETCD, VALUE_BYTES};
-use super::gaps::Gaps;
-use super::limit::Limit;
+use super::gaps::FailoverTimes;
+use super::limit::CpuLimit;
 use super::postgres::NO_POSTGRES;
 use super::transfers::Transfers;
 use super::writes::{VALIDATORS, Writes};
 use crate::tools::median;
 
-/// All runs.
+/// The results of all runs.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct LedgerReport {
-    /// What the machine's cores could sign and verify.
-    pub limit: Limit,
-    /// Replicated writes, by run.
+    /// Signature throughput of this machine.
+    pub limit: CpuLimit,
+    /// Replicated writes, one entry per run.
     pub writes: Vec<Writes>,
-    /// Our transfers, by run and number of validators.
+    /// Ledger transfers, one entry per run and validator count.
     pub transfers: Vec<Transfers>,
-    /// PostgreSQL's, by run; empty where it is not installed.
+    /// PostgreSQL transfers, one entry per run. Empty if PostgreSQL is not installed.
     pub postgres: Vec<Transfers>,
-    /// Gaps after a killed leader.
-    pub gaps: Gaps,
-    /// Nodes that catch up with a large state.
+    /// Failover times after killing the leader.
+    pub gaps: FailoverTimes,
+    /// Times to catch up with a large state.
     pub catch_up: CatchUp,
 }
 
-/// One load of one side, the median of its runs.
+/// Medians over the runs of one system at one load level.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Medians {
     per_s: f64,
@@ -44,7 +44,7 @@ struct Medians {
 
 impl Medians {
     fn of<'a>(loads: impl Iterator<Item = &'a Load> + Clone) -> Self {
-        let of = |figure: fn(&Load) -> f64| median(loads.clone().map(figure).collect());
+        let of = |value: fn(&Load) -> f64| median(loads.clone().map(value).collect());
         Self { per_s: of(Load::per_s), p50_us: of(|load| load.latency.p50_us), p99_us: of(|load| load.latency.p99_us) }
     }
 
@@ -74,18 +74,17 @@ impl LedgerReport {
 
     fn writes_lines(&self) -> Vec<String> {
         let mut lines = vec![format!(
-            "replicated writes, {MEMBERS} copies, each on disk: our log by itself and etcd, a value of {VALUE_BYTES} bytes each; median \
-             of {} runs",
+            "durable writes, {MEMBERS} replicas: our log without the ledger vs. etcd, {VALUE_BYTES}-byte \
+             values; median of {} runs",
             self.writes.len()
         )];
         lines.extend(self.beside_etcd("our log/s", |run| &run.log));
         let bytes = self.writes.first().map_or(0, |writes| writes.bytes);
-        lines.push(format!(
-            "the same beside what the ledger makes of it: a signed transfer of {bytes} bytes until it is final"
-        ));
+        lines.push(format!("the full ledger vs. etcd: {bytes}-byte signed transfers, measured until final"));
         lines.extend(self.beside_etcd("transfers/s", |run| &run.ours));
         lines.push(format!(
-            "signed once and verified on {VALIDATORS} copies, these {} cores could make {} transfers a second if they did nothing else",
+            "CPU limit: signing once and verifying on {VALIDATORS} replicas, these {} cores could handle at \
+             most {} transfers/s",
             self.limit.cores,
             grouped(self.limit.transfers_per_s(VALIDATORS) as u64)
         ));
@@ -95,7 +94,7 @@ impl LedgerReport {
         lines
     }
 
-    /// One of our loads by number of clients, etcd's, and how often the one is the other.
+    /// Builds a table of our results, etcd's results and their ratio, by number of clients.
     fn beside_etcd(&self, heading: &str, ours: fn(&Writes) -> &Vec<Load>) -> Vec<String> {
         let count = self.writes.first().map_or(0, |writes| ours(writes).len());
         let at =
@@ -116,7 +115,7 @@ impl LedgerReport {
     fn transfers_lines(&self) -> Vec<String> {
         let limit = &self.limit;
         let mut lines = vec![format!(
-            "signed transfers until final, signed in the run; the {} cores verify {} signatures/s, one core signs {}/s",
+            "signed transfers until final, signing included; {} cores verify {} signatures/s, one core signs {}/s",
             limit.cores,
             grouped(limit.verified_per_s as u64),
             grouped(limit.signed_per_s as u64)
@@ -131,26 +130,31 @@ impl LedgerReport {
             row.extend(["-".to_owned(), "-".to_owned(), "-".to_owned()]);
             rows.push(row);
         }
-        let headings = ["side", "copies", "transfers/s", "p50 ms", "p99 ms", "limit/s", "CPU us, servers", "client"];
+        let headings =
+            ["system", "replicas", "transfers/s", "p50 ms", "p99 ms", "limit/s", "CPU us, servers", "client"];
         lines.extend(table(&headings, &[1, 2, 3, 4, 5, 6, 7], rows));
         if self.postgres.is_empty() {
             lines.push(NO_POSTGRES.to_owned());
         }
-        lines.push("the same at half that rate, in small batches handed in evenly, from when each was due".to_owned());
+        lines.push(
+            "at half of the maximum throughput, in small evenly spaced batches; latency from the scheduled \
+                 send time"
+                .to_owned(),
+        );
         let half = |replicas: &usize| {
             let runs = self.transfers.iter().filter(|one| one.replicas == *replicas);
             let mut row = vec!["ours".to_owned(), replicas.to_string()];
             row.extend(Medians::of(runs.map(|one| &one.half)).cells());
             row
         };
-        let headings = ["side", "copies", "transfers/s", "p50 ms", "p99 ms"];
+        let headings = ["system", "replicas", "transfers/s", "p50 ms", "p99 ms"];
         lines.extend(table(&headings, &[1, 2, 3, 4], replicas.iter().map(half).collect()));
         lines
     }
 
     fn transfers_row(&self, replicas: usize) -> Vec<String> {
         let runs = self.transfers.iter().filter(|one| one.replicas == replicas);
-        let of = |figure: fn(&Transfers) -> f64| format!("{:.0}", median(runs.clone().map(figure).collect()));
+        let of = |value: fn(&Transfers) -> f64| format!("{:.0}", median(runs.clone().map(value).collect()));
         let mut row = vec!["ours".to_owned(), replicas.to_string()];
         row.extend(Medians::of(runs.clone().map(|one| &one.load)).cells());
         row.push(grouped(self.limit.transfers_per_s(replicas) as u64));
@@ -159,10 +163,12 @@ impl LedgerReport {
     }
 
     fn gaps_lines(&self) -> Vec<String> {
-        let sides = [("ours, next transfer final", &self.gaps.ours_us), ("etcd, next value put", &self.gaps.etcd_us)];
+        let sides =
+            [("ours, next transfer final", &self.gaps.ours_us), ("etcd, next put acknowledged", &self.gaps.etcd_us)];
         let rows = sides.into_iter().filter(|(_, gaps)| !gaps.is_empty()).map(|(side, gaps)| times_row(side, gaps));
-        let mut lines = vec!["leader killed (SIGKILL), until something is acknowledged again".to_owned()];
-        lines.extend(table(&["side", "kills", "median ms", "worst ms"], &[1, 2, 3], rows.collect()));
+        let mut lines =
+            vec!["failover: time from killing the leader (SIGKILL) to the next acknowledged write".to_owned()];
+        lines.extend(table(&["system", "kills", "median ms", "worst ms"], &[1, 2, 3], rows.collect()));
         lines
     }
 
@@ -170,27 +176,27 @@ impl LedgerReport {
         let CatchUp { accounts, blocks, joined_us, restarted_us, resident_bytes } = &self.catch_up;
         let (accounts, blocks) = (grouped(*accounts), grouped(*blocks));
         let mut lines = vec![format!(
-            "a state of {accounts} accounts after {blocks} blocks: from the start of a process until it has caught up"
+            "catch-up with {accounts} accounts in {blocks} blocks: time from process start until synchronised"
         )];
         let rows = vec![
-            times_row("a node without keys or data joins", joined_us),
-            times_row("a validator that was killed restarts", restarted_us),
+            times_row("new node without keys or data", joined_us),
+            times_row("validator restarted after a kill", restarted_us),
         ];
-        lines.extend(table(&["what", "times", "median ms", "worst ms"], &[1, 2, 3], rows));
+        lines.extend(table(&["case", "runs", "median ms", "worst ms"], &[1, 2, 3], rows));
         let most_mib = resident_bytes.iter().max().copied().unwrap_or(0) >> 20;
-        lines.push(format!("having served the newcomers, a validator holds at most {most_mib} MiB of memory"));
+        lines.push(format!("largest validator memory use after serving the new nodes: {most_mib} MiB"));
         lines
     }
 
-    /// Writes everything to a folder as JSON and CSV.
+    /// Writes the report to a directory as JSON and CSV.
     ///
     /// # Errors
-    /// The folder can't be written.
+    /// Fails if the directory is not writable.
     pub fn write(&self, out: &Path) -> Result<()> {
-        fs::create_dir_all(out).with_context(|| format!("making {}", out.display()))?;
+        fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
         let put = |name: &str, bytes: Vec<u8>| {
             let path = out.join(name);
-            fs::write(&path, bytes).with_context(|| format!("writing {}", path.display()))
+            fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
         };
         put("ledger.json", serde_json::to_vec_pretty(self)?)?;
         put("loads.csv", self.loads_csv()?)?;
@@ -201,10 +207,10 @@ impl LedgerReport {
         let mut csv = csv::Writer::from_writer(Vec::new());
         csv.write_record(["part", "side", "copies", "run", "clients", "per_s", "p50_us", "p99_us"])?;
         let mut row = |part: &str, side: &str, copies: usize, run: usize, load: &Load| {
-            let figures = [load.per_s(), load.latency.p50_us, load.latency.p99_us].map(|figure| format!("{figure:.0}"));
+            let samples = [load.per_s(), load.latency.p50_us, load.latency.p99_us].map(|value| format!("{value:.0}"));
             let names =
                 [part.to_owned(), side.to_owned(), copies.to_string(), run.to_string(), load.clients.to_string()];
-            csv.write_record(names.iter().chain(&figures))
+            csv.write_record(names.iter().chain(&samples))
         };
         for (run, writes) in (1..).zip(&self.writes) {
             for (side, loads) in [("ours", &writes.ours), ("our log", &writes.log), ("etcd", &writes.etcd)] {
@@ -235,7 +241,7 @@ impl LedgerReport {
     }
 }
 
-/// What took these times, how many they are, the middle one and the longest.
+/// Builds a table row with a label, the sample count, the median and the maximum.
 fn times_row(what: &str, times_us: &[u64]) -> Vec<String> {
     let middle = median(times_us.iter().map(|us| *us as f64).collect()) / 1e3;
     let worst = times_us.iter().max().copied().unwrap_or(0) / 1_000;
@@ -249,10 +255,10 @@ fn ratio(ours: f64, theirs: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::Spread;
+    use crate::tools::LatencyStats;
 
     fn load(clients: usize, per_s: u64, p99_us: f64) -> Load {
-        let latency = Spread { count: per_s, p50_us: p99_us / 2.0, p99_us, max_us: p99_us };
+        let latency = LatencyStats { count: per_s, p50_us: p99_us / 2.0, p99_us, max_us: p99_us };
         Load { clients, writes: per_s * 2, duration_us: 2_000_000, latency }
     }
 
@@ -270,11 +276,11 @@ mod tests {
             ..Transfers::default()
         };
         LedgerReport {
-            limit: Limit { cores: 2, verified_per_s: 64_000.0, signed_per_s: 50_000.0 },
+            limit: CpuLimit { cores: 2, verified_per_s: 64_000.0, signed_per_s: 50_000.0 },
             writes: vec![writes(9_000, 3_000), writes(8_000, 2_500), writes(1_000, 5_000)],
             transfers: vec![transfers(4, 8_500), transfers(3, 11_000), transfers(4, 7_500), transfers(4, 8_100)],
             postgres: vec![transfers(3, 1_234)],
-            gaps: Gaps { ours_us: vec![900_000, 1_100_000, 2_000_000], etcd_us: vec![1_500_000] },
+            gaps: FailoverTimes { ours_us: vec![900_000, 1_100_000, 2_000_000], etcd_us: vec![1_500_000] },
             catch_up: CatchUp {
                 accounts: 1_000_000,
                 blocks: 2_345,
@@ -286,10 +292,10 @@ mod tests {
     }
 
     #[test]
-    fn medians_are_over_the_runs_of_each_load() {
+    fn reports_median_per_load_level() {
         let lines = example().lines().join("\n");
         for part in [
-            "400 bytes",
+            "400-byte",
             "8,000",
             "3,000",
             "2.67",
@@ -316,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_said() {
+    fn reports_missing_baseline_systems() {
         let mut report = example();
         report.writes.iter_mut().for_each(|run| run.etcd.clear());
         report.postgres.clear();
@@ -326,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn files_hold_every_run() {
+    fn output_files_contain_every_run() {
         let home = tempfile::tempdir().unwrap();
         example().write(home.path()).unwrap();
         let loads = fs::read_to_string(home.path().join("loads.csv")).unwrap();

@@ -1,4 +1,4 @@
-//! Signed transfers until they are final, sustained.
+//! Sustained throughput of signed transfers, measured until finality.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,46 +8,47 @@ use anyhow::{Context as _, Result};
 use serde::Serialize;
 
 use super::closed_loop::{self, Load};
-use super::ours::{InBatches, Ours, Payer, Watched};
-use super::postgres::{self, Postgres, Transferrer};
+use super::ours::{BatchTransferClient, BenchContext, LedgerNetwork, Payer};
+use super::postgres::{self, Postgres, PostgresClient};
 use super::runtime;
 use crate::tools::cpu_of;
 
-/// Connections that hand in batches.
+/// Number of connections that submit batches.
 const CONNECTIONS: usize = 16;
-/// Connections to PostgreSQL, each with one transaction at a time.
+/// Number of connections to PostgreSQL. Each runs one transaction at a time.
 const POSTGRES_CONNECTIONS: usize = 64;
-/// Accounts that pay as fast as they can; the others pay at a pace.
+/// Number of accounts used at full load. The run at half load uses the remaining accounts.
 const SENDERS: usize = 2_000;
-/// Transfers in a batch.
+/// Transfers per batch.
 const BATCH: usize = 250;
-/// Connections that hand in at a pace, and the transfers in each of their batches: many small requests, as of many people.
+/// Number of connections for the run at half load. That run models many users who send small requests.
 const PACED_CONNECTIONS: usize = 64;
 const PACED_BATCH: usize = 25;
-/// What does not count at the beginning.
+/// Initial period that is excluded from the results.
 const WARM_UP: Duration = Duration::from_secs(5);
 
-/// One side's transfers.
+/// Transfer results of one system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Transfers {
-    /// Copies of the state.
+    /// Number of copies of the state.
     pub replicas: usize,
-    /// What the clients did.
+    /// Throughput and latency at full load.
     pub load: Load,
-    /// The same at half of that rate, handed in evenly; only of ours.
+    /// Throughput and latency when the clients send at half of the full-load rate (ledger only).
     pub half: Load,
-    /// Processor time of all servers for one transfer, microseconds; only of ours.
+    /// Total server CPU time per transfer, in microseconds (ledger only).
     pub servers_cpu_us: f64,
-    /// Processor time of the client program for one transfer, signing included, microseconds; only of ours.
+    /// Client CPU time per transfer including signing, in microseconds (ledger only).
     pub client_cpu_us: f64,
 }
 
-/// Our transfers: signed in the run by the client program, handed in to the leader in batches, final when certified.
+/// Measures ledger transfers. The client signs them during the run, submits them to the leader in batches, and waits
+/// until they are final.
 ///
 /// # Errors
-/// A transfer that does not become final, or validators that don't come up.
-pub fn ours(dir: &Path, validators: usize, duration: Duration, watched: &Watched) -> Result<Transfers> {
-    let ours = Ours::start(&dir.join("ours"), validators, watched)?;
+/// Fails if the validators do not start or a transfer is not finalised.
+pub fn ours(dir: &Path, validators: usize, duration: Duration, bench_context: &BenchContext) -> Result<Transfers> {
+    let ours = LedgerNetwork::start(&dir.join("ours"), validators, bench_context)?;
     let (leader, mut payers) = (ours.leader_api()?, ours.payers());
     let for_half = payers.split_off(payers.len().min(SENDERS));
     let runtime = runtime()?;
@@ -58,8 +59,8 @@ pub fn ours(dir: &Path, validators: usize, duration: Duration, watched: &Watched
     let load = runtime.block_on(closed_loop::run(clients, WARM_UP, duration))?;
     let used = cpu_of_all(&pids)?.into_iter().zip(before).map(|(after, before)| after.saturating_sub(before));
     let used: Vec<Duration> = used.collect();
-    let (client, servers) = used.split_last().context("no processes")?;
-    // The warm-up costs as much as what counts.
+    let (client, servers) = used.split_last().context("no processes to measure")?;
+    // The CPU time includes the warm-up, but the transfer count does not. Extrapolate the count to include the warm-up.
     let all = load.writes as f64 * (WARM_UP + duration).as_secs_f64() / duration.as_secs_f64();
     let each_us = |time: Duration| time.as_secs_f64() * 1e6 / all.max(1.0);
     let clients = runtime.block_on(connect(leader, &for_half, PACED_CONNECTIONS, PACED_BATCH))?;
@@ -74,26 +75,32 @@ pub fn ours(dir: &Path, validators: usize, duration: Duration, watched: &Watched
     })
 }
 
-/// Connections to a node, each for some of the accounts.
-async fn connect(api: SocketAddr, payers: &[Payer], connections: usize, batch: usize) -> Result<Vec<InBatches>> {
+/// Opens connections to a node and divides the accounts among them.
+async fn connect(
+    api: SocketAddr,
+    payers: &[Payer],
+    connections: usize,
+    batch: usize,
+) -> Result<Vec<BatchTransferClient>> {
     let mut clients = Vec::with_capacity(connections);
     for some in payers.chunks(payers.len().div_ceil(connections).max(1)) {
-        clients.push(InBatches::connect(api, some.to_vec(), batch).await?);
+        clients.push(BatchTransferClient::connect(api, some.to_vec(), batch).await?);
     }
     Ok(clients)
 }
 
-/// PostgreSQL's transfers, each a transaction that both standbys have on disk when it is answered; `None` where it is not installed.
+/// Measures PostgreSQL transfers. Each is a transaction that commits once both standbys have it on disk. Returns `None`
+/// if PostgreSQL is not installed.
 ///
 /// # Errors
-/// A transaction that fails, or servers that don't come up.
+/// Fails if the servers do not start or a transaction fails.
 pub fn postgres(dir: &Path, duration: Duration) -> Result<Option<Transfers>> {
     let runtime = runtime()?;
     let Some(postgres) = runtime.block_on(Postgres::start(&dir.join("postgres")))? else { return Ok(None) };
     let load = runtime.block_on(async {
         let mut clients = Vec::with_capacity(POSTGRES_CONNECTIONS);
         for seed in 0..POSTGRES_CONNECTIONS as u64 {
-            clients.push(Transferrer::new(postgres.connect().await?, seed).await?);
+            clients.push(PostgresClient::new(postgres.connect().await?, seed).await?);
         }
         closed_loop::run(clients, WARM_UP, duration).await
     })?;

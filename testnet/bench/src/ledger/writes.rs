@@ -1,4 +1,5 @@
-//! Replicated writes, each awaited by its client: signed transfers until they are final, and plain values of our log and of etcd.
+//! Replicated write benchmark. It compares signed ledger transfers, plain puts to our log, and puts to etcd. Each
+//! client has one request in flight.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,81 +8,82 @@ use anyhow::{Context as _, Result};
 use serde::Serialize;
 
 use super::closed_loop::{self, Load};
-use super::cluster::{Cluster, Putter, Side};
-use super::ours::{OneByOne, Ours, Watched};
+use super::cluster::{Cluster, PutClient, Side};
+use super::ours::{BenchContext, LedgerNetwork, SingleTransferClient};
 use super::runtime;
 use crate::program;
 
-/// Validators: as many as etcd has members.
+/// Number of validators, equal to the number of etcd members.
 pub const VALIDATORS: usize = 3;
-/// Clients at a time.
+/// Numbers of concurrent clients to measure.
 pub const CLIENTS: [usize; 3] = [1, 64, 256];
-/// Bytes of a transfer's memo: the most there may be.
+/// Size of each transfer's memo, in bytes. This is the maximum allowed.
 pub const MEMO_BYTES: usize = mesh30k_ledger::operation::MAX_MEMO_BYTES;
-/// What does not count at the beginning.
+/// Initial period that is excluded from the results.
 const WARM_UP: Duration = Duration::from_secs(2);
 
-/// One run of all sides.
+/// The results of one run of all systems.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Writes {
-    /// Canonical bytes of one of our transfers.
+    /// Encoded size of one transfer, in bytes.
     pub bytes: usize,
-    /// Our transfers, by number of clients.
+    /// Ledger transfers, one entry per client count.
     pub ours: Vec<Load>,
-    /// Values of our log by itself.
+    /// Puts to our log without the ledger.
     pub log: Vec<Load>,
-    /// etcd's values; empty where it is not installed.
+    /// Puts to etcd. Empty if etcd is not installed.
     pub etcd: Vec<Load>,
 }
 
-/// Measures all sides, one after the other.
+/// Measures each system in turn.
 ///
 /// # Errors
-/// A write that fails, or servers that don't come up.
-pub fn run(dir: &Path, duration: Duration, watched: &Watched) -> Result<Writes> {
-    let mut writes = transfers(dir, duration, watched)?;
-    writes.log = values(Side::Log(program::this()?), &dir.join("log"), duration, watched)?;
-    writes.etcd = values(Side::Etcd, &dir.join("etcd"), duration, watched)?;
+/// Fails if the servers do not start or a write fails.
+pub fn run(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Writes> {
+    let mut writes = transfers(dir, duration, bench_context)?;
+    writes.log = values(Side::Log(program::this()?), &dir.join("log"), duration, bench_context)?;
+    writes.etcd = values(Side::Etcd, &dir.join("etcd"), duration, bench_context)?;
     Ok(writes)
 }
 
-fn transfers(dir: &Path, duration: Duration, watched: &Watched) -> Result<Writes> {
+fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Writes> {
     let runtime = runtime()?;
-    let ours = Ours::start(&dir.join("writes"), VALIDATORS, watched)?;
+    let ours = LedgerNetwork::start(&dir.join("writes"), VALIDATORS, bench_context)?;
     let leader = ours.leader_api()?;
     let mut payers = ours.payers().into_iter();
-    let first = payers.as_slice().first().context("no payers")?;
+    let first = payers.as_slice().first().context("no payer accounts")?;
     let bytes = first.clone().transfer(first.account(), &"m".repeat(MEMO_BYTES)).to_bytes().len();
     let mut writes = Writes { bytes, ..Writes::default() };
     for clients in CLIENTS {
         let load = runtime.block_on(async {
             let mut all = Vec::with_capacity(clients);
             for payer in payers.by_ref().take(clients) {
-                all.push(OneByOne::connect(leader, payer, MEMO_BYTES).await?);
+                all.push(SingleTransferClient::connect(leader, payer, MEMO_BYTES).await?);
             }
             closed_loop::run(all, WARM_UP, duration).await
         })?;
-        watched.console.text(&format!("signed transfers: {}", said(&load)));
+        bench_context.console.text(&format!("signed transfers: {}", said(&load)));
         writes.ours.push(load);
     }
     Ok(writes)
 }
 
-/// Puts values, with the same client whoever takes them; nothing where the program is not installed.
-fn values(side: Side, dir: &Path, duration: Duration, watched: &Watched) -> Result<Vec<Load>> {
+/// Measures puts, using the same client for either system. Returns an empty list if the system is not installed.
+fn values(side: Side, dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Vec<Load>> {
     let name = if side == Side::Etcd { "etcd" } else { "our log" };
     let (runtime, mut loads) = (runtime()?, Vec::with_capacity(CLIENTS.len()));
     let Some(cluster) = runtime.block_on(Cluster::start(side, dir))? else { return Ok(loads) };
     for clients in CLIENTS {
         let load = runtime.block_on(async {
-            let leader = cluster.clients().get(cluster.leader().await?).copied().context("an unknown leader")?;
+            let leader =
+                cluster.clients().get(cluster.leader().await?).copied().context("the leader is not a known member")?;
             let mut all = Vec::with_capacity(clients);
             for number in 0..clients {
-                all.push(Putter::connect(leader, number).await?);
+                all.push(PutClient::connect(leader, number).await?);
             }
             closed_loop::run(all, WARM_UP, duration).await
         })?;
-        watched.console.text(&format!("{name}: {}", said(&load)));
+        bench_context.console.text(&format!("{name}: {}", said(&load)));
         loads.push(load);
     }
     Ok(loads)

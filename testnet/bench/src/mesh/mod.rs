@@ -1,7 +1,12 @@
-//! `bench mesh`: a whole mesh of real processes, and beside it what the machine itself can do: how it forms, what it uses
-//! while idle, how well cascades arrive by true error.
+//! Mesh benchmark (`bench mesh`): measures a full mesh of real node processes on this machine.
+//!
+//! [`run`] starts a local testnet and records its startup time. It then measures idle CPU and memory use ([`usage`])
+//! and the propagation delay of registry updates ([`visible`]). Finally it runs cascades and compares the agents'
+//! actual release times with the target time.
+//!
+//! Before each cascade, baseline processes ([`Witness`]) sleep until a common deadline. They do no other work, so their
+//! wake-up accuracy is the best that this machine can achieve.
 
-pub mod sleepers;
 pub mod usage;
 pub mod visible;
 
@@ -11,11 +16,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::client::events::{self, EventOrder};
-use mesh30k_core::event::Strategy;
+use mesh30k_arrival_core::event::Strategy;
+use mesh30k_client::events::{self, EventRequest};
 use mesh30k_runtime::clock::{monotonic_us, wall_us};
 use mesh30k_terminal::{Console, grouped, millis, percent, table};
-use mesh30k_testnet::demo::Stage;
+use mesh30k_testnet::demo::DemoContext;
 use mesh30k_testnet::demo::cascades::{self, Cascade};
 use mesh30k_testnet::demo::truth::Score;
 use mesh30k_testnet::launcher::Fleet;
@@ -23,110 +28,110 @@ use mesh30k_testnet::layout::Layout;
 use mesh30k_testnet::ready;
 use mesh30k_testnet::size::Size;
 use mesh30k_testnet::stop::StopFlag;
+use mesh30k_testnet::witness::Witness;
 use serde::Serialize;
 
-use self::sleepers::Sleepers;
 use self::usage::{Memory, Usage};
-use self::visible::{Seen, Visible};
+use self::visible::{DelayHistogram, PropagationDelay};
 use crate::program;
 
-/// Between forming and what is measured: a mesh that just formed still has things to tell, and is idle a minute later.
+/// Settling time before measuring. A new mesh exchanges extra messages for about a minute.
 const SETTLE: Duration = Duration::from_secs(75);
-/// How long the summary of a cascade may take after T.
+/// Timeout for a cascade's summary, measured from the target time T.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Before each of the machine's own tries, and after it, for everything to come to rest.
+/// Pause before and after each baseline measurement, to let the machine become idle.
 const REST: Duration = Duration::from_millis(500);
 
-/// What is measured.
+/// Options of `bench mesh`.
 #[derive(Clone, Debug)]
 pub struct MeshOptions {
-    /// Node processes.
+    /// Number of node processes.
     pub nodes: usize,
-    /// Agents of all nodes together.
+    /// Total number of agents.
     pub agents: u32,
-    /// How many nodes are validators.
+    /// Number of nodes that are validators.
     pub validators: usize,
-    /// Cascades (hold), one after another.
+    /// Number of cascades to run in sequence, with the hold strategy.
     pub cascades: u32,
-    /// How long the idle mesh is watched.
+    /// Time to observe the idle mesh.
     pub idle: Duration,
-    /// Text to standard error.
+    /// Whether to print text to stderr, which leaves stdout free for JSON.
     pub json: bool,
-    /// The program whose nodes are measured; the `mesh30k` beside this one when none is given.
+    /// Node binary to measure. Defaults to the `mesh30k` next to this executable.
     pub program: Option<PathBuf>,
-    /// Where the network keeps its files; a temporary folder when none is given.
+    /// Directory for the network's files. Defaults to a temporary directory.
     pub dir: Option<PathBuf>,
 }
 
-/// One cascade and, right before it, the machine's own try: counts, not rates.
+/// Raw counts from one cascade and from the baseline measurement just before it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Round {
     pub cascade: Cascade,
-    /// From T until the folded summary was at whoever asked, microseconds.
+    /// Time from the target time T until the client received the aggregated summary, in microseconds.
     pub folded_us: i64,
-    /// Bare processes that slept to one instant.
+    /// Number of baseline processes. They only sleep until a common deadline.
     pub bare: u64,
-    /// Of those, awake within 10 ms of it.
+    /// Number of baseline processes that woke within 10 ms of the deadline.
     pub bare_within_10ms: u64,
 }
 
-/// The run.
+/// The results of a mesh benchmark.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct MeshReport {
-    /// Node processes.
+    /// Number of node processes.
     pub nodes: u32,
-    /// Agents of all nodes.
+    /// Total number of agents.
     pub agents: u32,
-    /// Sectors of the tree.
+    /// Number of sectors.
     pub sectors: usize,
-    /// From the start of the first process until the mesh had formed, milliseconds.
+    /// Time from the start of the first process until the mesh was ready, in milliseconds.
     pub ready_ms: u64,
-    /// What all nodes together used for forming.
+    /// CPU use of all nodes during startup.
     pub forming: Usage,
-    /// What all nodes together used while idle.
+    /// CPU use of all nodes while idle.
     pub idle: Usage,
-    /// What all nodes together held in memory at the end of the idle time.
+    /// Memory use of all nodes at the end of the idle period.
     pub idle_memory: Memory,
-    /// How soon changes of the registry were seen while idle.
-    pub visible: Visible,
-    /// In the order they ran.
+    /// Propagation delay of registry updates while idle.
+    pub visible: PropagationDelay,
+    /// The rounds, in the order they ran.
     pub rounds: Vec<Round>,
-    /// What all nodes together held at the end.
+    /// Memory use of all nodes at the end of the benchmark.
     pub memory: Memory,
 }
 
-/// Measures.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// The mesh does not form, an event or the truth can't be had, or somebody asks to stop.
+/// Fails if the mesh does not start, an event or its ground truth cannot be fetched, or the user interrupts it.
 pub fn run(options: &MeshOptions) -> Result<MeshReport> {
     let size = Size::new(options.nodes, options.validators, options.agents)?;
-    let stop = StopFlag::install().context("listening to Ctrl-C")?;
+    let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
     let console = Console::new(options.json);
     let folder = Folder::of(options.dir.as_deref())?;
     let layout = Layout::create(&folder.path, size)?;
     let program = program::mesh30k(options.program.as_deref())?;
-    let mut sleepers = Sleepers::start(options.nodes)?;
+    let mut sleepers = Witness::start(&program, options.nodes)?;
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
     let result = measure(options, &layout, &mut fleet, &mut sleepers, &console, &stop, started_us);
     fleet.stop();
-    result.with_context(|| format!("the logs were in {}", layout.dir.display()))
+    result.with_context(|| format!("benchmark failed (log directory: {})", layout.dir.display()))
 }
 
-/// Where the network keeps its files.
+/// The directory for the network's files.
 struct Folder {
     path: PathBuf,
     stays: bool,
 }
 
 impl Folder {
-    /// The one that was asked for, else one that goes away at the end.
+    /// Uses `wanted` if given, or else a temporary directory that is deleted on drop.
     fn of(wanted: Option<&Path>) -> Result<Self> {
         let own = std::env::temp_dir().join(format!("mesh30k-bench-mesh-{}", std::process::id()));
         let path = wanted.unwrap_or(&own);
-        // Nodes read these paths from their configuration, wherever they are started.
-        let path = std::path::absolute(path).with_context(|| format!("finding {}", path.display()))?;
+        // Use an absolute path. The nodes read it from their configuration and may have a different working directory.
+        let path = std::path::absolute(path).with_context(|| format!("cannot resolve the path {}", path.display()))?;
         Ok(Self { path, stays: wanted.is_some() })
     }
 }
@@ -145,12 +150,12 @@ fn measure(
     options: &MeshOptions,
     layout: &Layout,
     fleet: &mut Fleet,
-    sleepers: &mut Sleepers,
+    sleepers: &mut Witness,
     console: &Console,
     stop: &StopFlag,
     started_us: u64,
 ) -> Result<MeshReport> {
-    let formed = ready::wait(fleet, layout, console, stop, started_us).context("forming")?;
+    let formed = ready::wait(fleet, layout, console, stop, started_us).context("the mesh failed to start")?;
     let pids: Vec<u32> = fleet.processes().iter().map(mesh30k_testnet::process::NodeProcess::pid).collect();
     let mut report = MeshReport {
         nodes: layout.size.nodes,
@@ -160,17 +165,17 @@ fn measure(
         forming: Usage::since_start(&pids, Duration::from_millis(formed.ready_ms)),
         ..MeshReport::default()
     };
-    console.text(&format!("formed in {} with {} of processor time", millis(formed.ready_ms * 1_000), report.forming));
+    console.text(&format!("mesh ready after {}; CPU time: {}", millis(formed.ready_ms * 1_000), report.forming));
     stop.pause(SETTLE)?;
-    let stage = Stage::open(layout, console, stop)?;
-    let seen = Seen::by(&stage.clients)?;
+    let stage = DemoContext::open(layout, console, stop)?;
+    let seen = DelayHistogram::by(&stage.clients)?;
     report.idle = Usage::during(&pids, || stop.pause(options.idle))?;
     report.idle_memory = Memory::of(&pids);
-    report.visible = Seen::by(&stage.clients)?.since(&seen);
-    console.text(&format!("idle: {}; {}; changes seen: {}", report.idle, report.idle_memory, report.visible));
+    report.visible = DelayHistogram::by(&stage.clients)?.since(&seen);
+    console.text(&format!("idle: {}; {}; registry update delay: {}", report.idle, report.idle_memory, report.visible));
     for _ in 0..options.cascades {
         stop.pause(REST)?;
-        let (bare, bare_within_10ms) = sleepers.wake_together()?;
+        let (bare, bare_within_10ms) = wake_together(sleepers)?;
         stop.pause(REST)?;
         let round = one(&stage, bare, bare_within_10ms)?;
         console.line(&format!("  {}", round_line(&round)));
@@ -181,10 +186,18 @@ fn measure(
     Ok(report)
 }
 
-fn one(stage: &Stage<'_>, bare: u64, bare_within_10ms: u64) -> Result<Round> {
-    let started = events::start(&stage.operator, &EventOrder::cascade(Strategy::Hold))?;
+/// Makes all baseline processes sleep for one second, until a common deadline. Returns the number of processes, and how
+/// many woke within 10 ms of the deadline.
+fn wake_together(sleepers: &mut Witness) -> Result<(u64, u64)> {
+    let late_us = sleepers.sleep_until(wall_us().saturating_add(1_000_000))?;
+    let hits = late_us.iter().filter(|late_us| late_us.unsigned_abs() <= 10_000).count();
+    Ok((late_us.len() as u64, hits as u64))
+}
+
+fn one(stage: &DemoContext<'_>, bare: u64, bare_within_10ms: u64) -> Result<Round> {
+    let started = events::start(&stage.operator, &EventRequest::cascade(Strategy::Hold))?;
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
-    // The first node's clock is mesh time, and all nodes of this machine have one clock.
+    // The first node's clock defines mesh time, and all nodes on this machine share that clock.
     let folded_us = wall_us().saturating_sub(started.at_us);
     let rows = cascades::truth(stage, started.id, report.enrolled)?;
     let score = Score::of(Strategy::Hold, report.enrolled, report.conflict, &Default::default(), &rows);
@@ -197,7 +210,7 @@ fn round_line(round: &Round) -> String {
     let cascade = &round.cascade;
     let share = |count| percent(count, cascade.enrolled);
     format!(
-        "±5 ms {}, ±10 ms {}, ±50 ms {}; the machine itself {}; summary after {}; T after {}{}",
+        "±5 ms {}, ±10 ms {}, ±50 ms {}; baseline ±10 ms {}; summary after {}; lead time {}{}",
         share(cascade.within_5ms),
         share(cascade.within_10ms),
         share(cascade.within_50ms),
@@ -208,7 +221,7 @@ fn round_line(round: &Round) -> String {
     )
 }
 
-/// Who was not within ±10 ms, by cause.
+/// Formats the number of agents that missed the ±10 ms window, grouped by cause.
 fn missed(misses: &BTreeMap<String, u64>) -> String {
     let causes = misses.iter().map(|(cause, count)| format!("{} {}", cause.replace('_', " "), grouped(*count)));
     let causes = causes.collect::<Vec<_>>().join(", ");
@@ -216,10 +229,11 @@ fn missed(misses: &BTreeMap<String, u64>) -> String {
 }
 
 impl MeshReport {
-    /// Agents enrolled and within ±10 ms over all cascades, and the same of the machine's own tries.
+    /// Returns four totals over all rounds: `[enrolled agents, on-time agents, baseline processes, on-time baseline
+    /// processes]`. On time means within ±10 ms.
     #[must_use]
     pub fn shares(&self) -> [u64; 4] {
-        let sum = |figure: fn(&Round) -> u64| self.rounds.iter().map(figure).sum();
+        let sum = |value: fn(&Round) -> u64| self.rounds.iter().map(value).sum();
         [
             sum(|round| round.cascade.enrolled),
             sum(|round| round.cascade.within_10ms),
@@ -231,24 +245,24 @@ impl MeshReport {
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let [enrolled, hits, bare, bare_hits] = self.shares();
-        let sum = |figure: fn(&Round) -> u64| self.rounds.iter().map(figure).sum::<u64>();
+        let sum = |value: fn(&Round) -> u64| self.rounds.iter().map(value).sum::<u64>();
         let folded_us = self.rounds.iter().map(|round| round.folded_us.unsigned_abs()).max().unwrap_or(0);
-        let row = |name: &str, figure: String| vec![name.to_owned(), figure];
+        let row = |name: &str, value: String| vec![name.to_owned(), value];
         let rows = vec![
             row("nodes, agents, sectors", format!("{}, {}, {}", self.nodes, grouped(self.agents.into()), self.sectors)),
-            row("formed after", millis(self.ready_ms.saturating_mul(1_000))),
-            row("processor time for forming", self.forming.to_string()),
+            row("startup time", millis(self.ready_ms.saturating_mul(1_000))),
+            row("CPU time, startup", self.forming.to_string()),
             row("idle", self.idle.to_string()),
             row("memory, idle", self.idle_memory.to_string()),
-            row("changes of the registry, idle", self.visible.to_string()),
+            row("registry update delay, idle", self.visible.to_string()),
             row("memory, at the end", self.memory.to_string()),
             row(&format!("within ±10 ms, {} cascades", self.rounds.len()), percent(hits, enrolled)),
             row("within ±5 ms", percent(sum(|round| round.cascade.within_5ms), enrolled)),
             row("within ±50 ms", percent(sum(|round| round.cascade.within_50ms), enrolled)),
-            row("bare processes within ±10 ms, between them", percent(bare_hits, bare)),
-            row("slowest folded summary after T", millis(folded_us)),
+            row("within ±10 ms, baseline (sleeping processes)", percent(bare_hits, bare)),
+            row("slowest summary after T", millis(folded_us)),
         ];
-        table(&["figure", "value"], &[1], rows)
+        table(&["metric", "value"], &[1], rows)
     }
 }
 
@@ -277,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_over_all_rounds_and_everybody_enrolled() {
+    fn percentages_cover_all_rounds_and_agents() {
         let report =
             MeshReport { rounds: vec![round(90, 10, 400_000), round(70, 9, 900_000)], ..MeshReport::default() };
         assert_eq!(report.shares(), [200, 160, 20, 19]);

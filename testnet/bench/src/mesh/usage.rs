@@ -1,4 +1,4 @@
-//! What processes use together, by `/proc`.
+//! Combined CPU and memory use of a set of processes, read from `/proc`.
 
 use std::time::Duration;
 use std::{fmt, fs};
@@ -8,38 +8,38 @@ use serde::Serialize;
 
 use crate::tools::{cpu_of, now};
 
-/// Processor time of all processes together.
+/// Combined CPU use of a set of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Usage {
-    /// How long they were watched, seconds.
+    /// Length of the observation, in seconds.
     pub seconds: f64,
-    /// Processor time they used in it, seconds.
+    /// CPU time used during the observation, in seconds.
     pub cpu_seconds: f64,
-    /// The one over the other: percent of one core.
+    /// CPU use as a percentage of one core.
     pub cpu_percent: f64,
 }
 
-/// Memory of all processes together.
+/// Combined memory use of a set of processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Memory {
-    /// Resident, with what they share (the program's code above all) counted once for each, MiB.
+    /// Sum of resident set sizes, in MiB. Shared pages (mainly program code) count once per process.
     pub rss_mib: u64,
-    /// Resident, with what they share counted once in all (Linux's proportional set size), MiB.
+    /// Sum of proportional set sizes, in MiB. Shared pages count once in total.
     pub pss_mib: u64,
 }
 
 impl Usage {
-    /// What was used while `work` ran; of processes that ended meanwhile, nothing.
+    /// Measures CPU use while `work` runs. Processes that exit in the meantime count as zero.
     ///
     /// # Errors
-    /// Those of `work`.
+    /// Returns the error of `work`.
     pub fn during<E>(pids: &[u32], work: impl FnOnce() -> Result<(), E>) -> Result<Self, E> {
         let (began, before) = (now(), cpu_of_all(pids));
         work()?;
         Ok(Self::new(now().duration_since(began), cpu_of_all(pids).saturating_sub(before)))
     }
 
-    /// What was used since the processes began, `elapsed` ago.
+    /// Returns the CPU use of processes that started `elapsed` ago.
     #[must_use]
     pub fn since_start(pids: &[u32], elapsed: Duration) -> Self {
         Self::new(elapsed, cpu_of_all(pids))
@@ -62,7 +62,7 @@ impl fmt::Display for Usage {
 }
 
 impl Memory {
-    /// What these processes hold now; those that are gone hold nothing.
+    /// Returns the current memory use of these processes, ignoring any that have exited.
     #[must_use]
     pub fn of(pids: &[u32]) -> Self {
         let texts = pids.iter().filter_map(|pid| fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok());
@@ -92,7 +92,7 @@ mod tests {
     use crate::tools::spin_until;
 
     #[test]
-    fn work_costs_time_and_a_block_costs_memory() {
+    fn measures_cpu_time_and_allocated_memory() {
         let pids = [std::process::id()];
         let busy = Duration::from_millis(60);
         let usage = Usage::during(&pids, || -> Result<(), ()> {

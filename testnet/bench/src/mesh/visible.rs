@@ -1,42 +1,43 @@
-//! How long changes of the registry take to be seen by every node that keeps the sector, by the nodes' own histograms.
+//! Propagation delay of registry updates to a sector's replicas. The values come from the nodes' Prometheus histograms.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context as _, Result};
-use mesh30k_api::client::ApiClient;
+use mesh30k_client::ApiClient;
 use mesh30k_terminal::{grouped, percent};
 use serde::Serialize;
 
-/// The buckets of this metric are read.
+/// Prefix of the histogram's bucket lines.
 const BUCKET: &str = "mesh30k_registry_visible_seconds_bucket{le=\"";
 
-/// Changes seen, by the bounds of the histogram in microseconds; all nodes together.
+/// Maps each bucket's upper bound, in microseconds, to the cumulative number of updates on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen(BTreeMap<u64, u64>);
+pub struct DelayHistogram(BTreeMap<u64, u64>);
 
-/// Changes that were seen in some time, each counted at each node that saw it.
+/// Propagation delay over one interval. Each update counts once per node that received it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Visible {
-    /// All.
+pub struct PropagationDelay {
+    /// Number of updates received.
     pub changes: u64,
-    /// Of those, seen within half a second.
+    /// Number of updates received within 500 ms.
     pub within_500ms: u64,
-    /// Bound that 99 of 100 were within, microseconds: that of a bucket.
+    /// Upper bound of the bucket that contains the 99th percentile, in microseconds.
     pub p99_us: u64,
-    /// The same of half of them.
+    /// Upper bound of the bucket that contains the median, in microseconds.
     pub p50_us: u64,
 }
 
-impl Seen {
-    /// Reads the histograms of these nodes.
+impl DelayHistogram {
+    /// Scrapes and sums the histograms of these nodes.
     ///
     /// # Errors
-    /// A node can't be asked.
+    /// Fails if a node's metrics cannot be fetched.
     pub fn by(clients: &[ApiClient]) -> Result<Self> {
         let mut seen = Self::default();
         for client in clients {
-            let text = client.text("/metrics").with_context(|| format!("reading the metrics of {}", client.base()))?;
+            let text =
+                client.text("/metrics").with_context(|| format!("cannot read the metrics of {}", client.base()))?;
             seen.add(&text);
         }
         Ok(seen)
@@ -51,9 +52,9 @@ impl Seen {
         }
     }
 
-    /// What was seen after `earlier`.
+    /// Returns the statistics of the updates received since `earlier`.
     #[must_use]
-    pub fn since(&self, earlier: &Self) -> Visible {
+    pub fn since(&self, earlier: &Self) -> PropagationDelay {
         let up_to = |bound: u64, count: u64| count.saturating_sub(earlier.0.get(&bound).copied().unwrap_or(0));
         let seen: BTreeMap<u64, u64> = self.0.iter().map(|(bound, count)| (*bound, up_to(*bound, *count))).collect();
         let changes = seen.values().copied().max().unwrap_or(0);
@@ -62,7 +63,7 @@ impl Seen {
             let reached = seen.iter().find(|(_, count)| changes > 0 && **count as f64 >= wanted);
             reached.map_or(0, |(bound, _)| *bound)
         };
-        Visible {
+        PropagationDelay {
             changes,
             within_500ms: seen.get(&500_000).copied().unwrap_or(0),
             p99_us: bound_of(0.99),
@@ -71,12 +72,12 @@ impl Seen {
     }
 }
 
-impl fmt::Display for Visible {
+impl fmt::Display for PropagationDelay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (share, count) = (percent(self.within_500ms, self.changes), grouped(self.changes));
         let bound =
             |us: u64| if us > 10_000_000 { "above 5 s".to_owned() } else { format!("within {} ms", us / 1_000) };
-        write!(f, "half {}, 99 of 100 {}; {share} within 500 ms, {count} seen", bound(self.p50_us), bound(self.p99_us))
+        write!(f, "p50 {}, p99 {}; {share} within 500 ms, {count} samples", bound(self.p50_us), bound(self.p99_us))
     }
 }
 
@@ -85,21 +86,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_of_all_nodes_add_up_and_what_was_before_does_not_count() {
+    fn sums_node_buckets_and_subtracts_earlier_counts() {
         let text = |a: u64, b: u64, all: u64| {
             format!(
                 "# HELP x\n{BUCKET}0.005\"}} {a}\n{BUCKET}0.5\"}} {b}\n{BUCKET}+Inf\"}} {all}\nmesh30k_registry_visible_seconds_sum 4\n"
             )
         };
-        let mut before = Seen::default();
+        let mut before = DelayHistogram::default();
         before.add(&text(1, 1, 2));
-        let mut after = Seen::default();
+        let mut after = DelayHistogram::default();
         after.add(&text(61, 98, 102));
         after.add(&text(0, 0, 0));
         let visible = after.since(&before);
-        assert_eq!(visible, Visible { changes: 100, within_500ms: 97, p99_us: u64::MAX, p50_us: 5_000 });
+        assert_eq!(visible, PropagationDelay { changes: 100, within_500ms: 97, p99_us: u64::MAX, p50_us: 5_000 });
         let line = visible.to_string();
-        assert!(line.contains("half within 5 ms, 99 of 100 above 5 s; 97.0 % within 500 ms"), "{line}");
-        assert_eq!(after.since(&after), Visible::default());
+        assert!(line.contains("p50 within 5 ms, p99 above 5 s; 97.0 % within 500 ms"), "{line}");
+        assert_eq!(after.since(&after), PropagationDelay::default());
     }
 }

@@ -1,36 +1,37 @@
-//! What one process of the measurement of links is told, and what it says.
+//! Child processes of the transport benchmark: their configuration and their messages to the parent.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use mesh30k_core::event::HostReply;
-use mesh30k_core::time::MeshTimeUs;
+use mesh30k_arrival_core::event::HostReply;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
-use super::frames::Desk;
+use super::frames::FrameCodec;
 use super::{link_mesh, link_nats};
 use crate::tools::now;
 
-/// Frames of one sender that may be on their way: enough to fill the link, few enough that no queue on it overflows.
+/// Send window: the maximum number of unacknowledged frames per sender. It saturates the link without overflowing its
+/// queues.
 pub const WINDOW: u64 = 256;
-/// The receiver confirms so many frames of a sender at once.
+/// Number of frames that the receiver acknowledges at once.
 pub const CONFIRM_EVERY: u64 = 32;
-/// Traffic before the measurement begins.
+/// Warm-up period before counting starts.
 const WARM: Duration = Duration::from_millis(500);
 
-/// What carries the frames.
+/// The transport under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Carrier {
-    /// Our lanes: TCP, Noise, Yamux, our frames; no server between.
+pub enum TransportKind {
+    /// Our lanes: direct TCP connections with Noise, Yamux and our framing.
     Mesh,
-    /// NATS core: TCP, no encryption, a server between.
+    /// NATS core: unencrypted TCP through a broker.
     Nats,
 }
 
-impl std::fmt::Display for Carrier {
+impl std::fmt::Display for TransportKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Mesh => "mesh lanes",
@@ -39,63 +40,63 @@ impl std::fmt::Display for Carrier {
     }
 }
 
-/// The part of one process.
+/// Configuration of one child process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
-    /// What carries.
-    pub carrier: Carrier,
-    /// Number of the sender; 0 is the receiver.
+pub struct ChildConfig {
+    /// The transport to use.
+    pub carrier: TransportKind,
+    /// The sender's number, or 0 for the receiver.
     pub number: u8,
-    /// Answers in a frame.
+    /// Number of answers per frame.
     pub per_frame: usize,
-    /// Where to go: the receiver's address, or the server's.
+    /// Address of the receiver or the NATS server.
     pub address: Option<String>,
-    /// Length of the measurement, milliseconds.
+    /// Duration of the measurement, in milliseconds.
     pub duration_ms: u64,
 }
 
-/// What the receiver says.
+/// A message from the receiver to the parent process.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Word {
-    /// It listens here.
+pub enum ReceiverMessage {
+    /// The receiver is listening at this address.
     Address(String),
-    /// From here it counts.
+    /// The warm-up is over and counting has started.
     Begin,
-    /// What it counted.
+    /// The final counts.
     End {
-        /// Answers that came.
+        /// Number of answers received.
         messages: u64,
-        /// Frames that came.
+        /// Number of frames received.
         frames: u64,
-        /// In which time, microseconds.
+        /// Elapsed time, in microseconds.
         took_us: u64,
     },
 }
 
-/// Does the part; a sender goes on until it is killed.
+/// Runs as the receiver or as a sender. A sender runs until it is killed.
 ///
 /// # Errors
-/// The link can't be made, or a frame is not what was sent.
-pub fn run(part: &Part) -> Result<()> {
+/// Fails if the connection cannot be opened or a frame is invalid.
+pub fn run(part: &ChildConfig) -> Result<()> {
     match (part.carrier, part.number) {
-        (Carrier::Mesh, 0) => link_mesh::receive(part),
-        (Carrier::Mesh, _) => link_mesh::send(part),
-        (Carrier::Nats, 0) => link_nats::receive(part),
-        (Carrier::Nats, _) => link_nats::send(part),
+        (TransportKind::Mesh, 0) => link_mesh::receive(part),
+        (TransportKind::Mesh, _) => link_mesh::send(part),
+        (TransportKind::Nats, 0) => link_nats::receive(part),
+        (TransportKind::Nats, _) => link_nats::send(part),
     }
 }
 
-/// Says a word to the parent: one line on the standard output.
-pub fn say(word: &Word) -> Result<()> {
+/// Sends a message to the parent process as one JSON line on stdout.
+pub fn send_to_parent(word: &ReceiverMessage) -> Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}", serde_json::to_string(word)?)?;
     Ok(out.flush()?)
 }
 
-/// The receiver's count: opens every frame as a lead does.
+/// Counts received frames, decoding each one as a cluster lead would.
 pub struct Counter {
-    desk: Desk,
+    frame_codec: FrameCodec,
     first: Option<Instant>,
     begun: Option<Instant>,
     duration: Duration,
@@ -104,27 +105,34 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// Counts for as long as the part says.
+    /// Creates a counter for the duration configured in `part`.
     ///
     /// # Errors
-    /// None in practice.
-    pub fn new(part: &Part) -> Result<Self> {
+    /// Does not fail in practice.
+    pub fn new(part: &ChildConfig) -> Result<Self> {
         let duration = Duration::from_millis(part.duration_ms);
-        Ok(Self { desk: Desk::new(NodeId(0))?, first: None, begun: None, duration, messages: 0, frames: 0 })
+        Ok(Self {
+            frame_codec: FrameCodec::new(NodeId(0))?,
+            first: None,
+            begun: None,
+            duration,
+            messages: 0,
+            frames: 0,
+        })
     }
 
-    /// Takes in a frame; true when the time is over and the end was told.
+    /// Decodes and counts a frame. Returns true once the time is up and the final counts have been sent to the parent.
     ///
     /// # Errors
-    /// It is not what was sent.
+    /// Fails if the frame is invalid.
     pub fn take(&mut self, frame: &[u8]) -> Result<bool> {
-        let reply: HostReply = self.desk.open(MeshTimeUs(1), frame)?;
+        let reply: HostReply = self.frame_codec.decode_frame(MeshTimeUs(1), frame)?;
         let at = now();
         let first = *self.first.get_or_insert(at);
         let Some(begun) = self.begun else {
             if at - first >= WARM {
                 self.begun = Some(at);
-                say(&Word::Begin)?;
+                send_to_parent(&ReceiverMessage::Begin)?;
             }
             return Ok(false);
         };
@@ -135,7 +143,7 @@ impl Counter {
             return Ok(false);
         }
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        say(&Word::End { messages: self.messages, frames: self.frames, took_us })?;
+        send_to_parent(&ReceiverMessage::End { messages: self.messages, frames: self.frames, took_us })?;
         Ok(true)
     }
 }

@@ -1,48 +1,50 @@
-//! Messages a second that one core decides: the real path from a frame's bytes over the lead's machine to the bytes of
-//! what it sends. One message is what one agent says or is told; a frame holds one or many.
+//! Single-core message throughput.
+//!
+//! Times the production code path: decode a frame, run the cluster lead's state machine, and encode its output. A
+//! message is one agent's request or answer; a frame contains one or more messages.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use mesh30k_core::event::{
+use mesh30k_arrival_core::event::{
     AgentLink, AnswerBody, ArrivalParams, ClassSet, Event, EventId, HostMessage, HostReply, LeadAction, LeadMachine,
     Prepare, Reach, Strategy, Verb,
 };
-use mesh30k_core::heartbeat::{AggregatorAction, HeartbeatAggregator, SignedHostBatch};
-use mesh30k_core::time::{LocalTimeUs, MeshTimeUs};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Scope};
+use mesh30k_membership_core::heartbeat::{AggregatorAction, HeartbeatAggregator, SignedHostBatch};
+use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 use serde::Serialize;
 
-use super::frames::{CLUSTER_AGENTS, Desk, cluster_id, replies};
+use super::frames::{CLUSTER_AGENTS, FrameCodec, cluster_id, replies};
 use crate::registry::population::{HOSTS_PER_SECTOR, Population};
 use crate::tools::now;
 
-/// Clusters that one node of a mesh of 100 leads.
+/// Number of clusters per node. This matches a 100-node mesh.
 const CLUSTERS: u64 = 10;
-/// Rounds of probes before the measurement: the join bursts and some more.
+/// Number of warm-up probe rounds. They cover the initial burst of probes after agents join.
 const WARM_ROUNDS: usize = 60;
-/// Rounds of probes measured.
+/// Number of probe rounds measured.
 const PROBE_ROUNDS: usize = 60;
-/// Events measured.
+/// Number of events measured.
 const EVENTS: u64 = 200;
-/// Rounds of heartbeats measured.
+/// Number of heartbeat rounds measured.
 const HEARTBEAT_ROUNDS: usize = 200;
-/// From the lead to the agent, and back.
+/// One-way delay between a cluster lead and an agent.
 const ONE_WAY_US: i64 = 2_000;
 
-/// How fast one kind is decided.
+/// Processing throughput for one kind of message.
 #[derive(Clone, Debug, Serialize)]
 pub struct Rate {
     pub kind: &'static str,
-    /// Messages of one frame, at most.
+    /// Maximum number of messages per frame.
     pub per_frame: usize,
-    /// Messages decided.
+    /// Number of messages processed.
     pub messages: u64,
-    /// Frames read or written.
+    /// Number of frames decoded or encoded.
     pub frames: u64,
-    /// Time it took, nanoseconds.
+    /// Elapsed time, in nanoseconds.
     pub took_ns: u64,
 }
 
@@ -51,7 +53,7 @@ impl Rate {
         Self { kind, per_frame, messages: 0, frames: 0, took_ns: 0 }
     }
 
-    /// Messages a second.
+    /// Returns the throughput in messages per second.
     #[must_use]
     pub fn per_s(&self) -> f64 {
         self.messages as f64 * 1e9 / self.took_ns.max(1) as f64
@@ -64,18 +66,19 @@ impl Rate {
     }
 }
 
-/// A node that leads, and the hosts' end that feeds it.
+/// The cluster lead state machines of one node. `hosts` encodes the answers of the simulated hosts.
 struct Leads {
     machines: Vec<LeadMachine>,
-    desk: Desk,
-    hosts: Desk,
+    frame_codec: FrameCodec,
+    hosts: FrameCodec,
     now: MeshTimeUs,
 }
 
-/// All kinds, with frames of a cluster's answers and with frames of one.
+/// Measures the throughput of every kind of message, with and without batching. A batch holds the answers of a whole
+/// cluster.
 ///
 /// # Errors
-/// A machine did not do what it is measured for: a figure would mean nothing.
+/// Fails if a state machine does not do the expected work, because the results would be invalid.
 pub fn rates() -> Result<Vec<Rate>> {
     let mut rates = Vec::new();
     for per_frame in [CLUSTER_AGENTS as usize, 1] {
@@ -118,10 +121,10 @@ impl Leads {
             machine
         };
         let machines = (0..CLUSTERS).map(machine).collect();
-        Ok(Self { machines, desk: Desk::new(NodeId(0))?, hosts: Desk::new(NodeId(1))?, now })
+        Ok(Self { machines, frame_codec: FrameCodec::new(NodeId(0))?, hosts: FrameCodec::new(NodeId(1))?, now })
     }
 
-    /// Everybody is probed and answers.
+    /// Runs one probe round, in which all agents answer.
     fn probe(&mut self, rate: &mut Rate) -> Result<()> {
         let due = self.machines.iter().filter_map(LeadMachine::next_wakeup).max().unwrap_or(self.now);
         self.now = self.now.max(due);
@@ -141,7 +144,7 @@ impl Leads {
                     waited_us: 0,
                 };
                 for reply in replies(cluster, host, rate.per_frame, answer) {
-                    frames.push(self.hosts.seal(arrival, &reply)?);
+                    frames.push(self.hosts.encode_frame(arrival, &reply)?);
                 }
             }
         }
@@ -149,23 +152,23 @@ impl Leads {
         self.decide(&frames, rate)
     }
 
-    /// Opens the frames, decides, seals what follows. The measured part.
+    /// Decodes the frames, runs the state machines and encodes their output. This is the timed section.
     fn decide(&mut self, frames: &[Vec<u8>], rate: &mut Rate) -> Result<()> {
         let start = now();
         let mut messages = 0;
         for frame in frames {
-            let reply: HostReply = self.desk.open(self.now, frame)?;
+            let reply: HostReply = self.frame_codec.decode_frame(self.now, frame)?;
             messages += reply.answers.len();
             let Some(machine) = self.machines.get_mut(reply.cluster.index as usize) else { bail!("no such cluster") };
             for action in machine.on_reply(self.now, &reply) {
-                self.desk.seal_action(self.now, &action)?;
+                self.frame_codec.encode_action(self.now, &action)?;
             }
         }
         rate.add(messages, frames.len(), start.elapsed());
         Ok(())
     }
 
-    /// One event to everybody: prepared, armed, released, summed up.
+    /// Runs one event for all agents: prepare, arm, release and aggregate.
     fn cascade(&mut self, number: u64, prepare: &mut Rate, armed: &mut Rate, released: &mut Rate) -> Result<()> {
         let target = self.now.plus_us(4_000_000);
         let event = event(number, target);
@@ -178,7 +181,7 @@ impl Leads {
         let told = self.prepare(&staged, prepare)?;
         let all = (CLUSTERS * CLUSTER_AGENTS) as usize;
         if told != all {
-            bail!("{told} of {all} agents were prepared");
+            bail!("only {told} of {all} agents received a prepare");
         }
         self.now = target.plus_us(-50_000);
         let (received, done) = (local(self.now, -2_000), local(self.now, -1_000));
@@ -188,13 +191,15 @@ impl Leads {
         self.answer(released, |_| AnswerBody::Released { event: id, released: at, late: false })?;
         let unknown: u64 = self.machines.iter().map(|machine| machine.counters().unknown).sum();
         if unknown > 0 {
-            bail!("{unknown} answers were to no known question");
+            bail!("{unknown} answers did not match any request");
         }
         Ok(())
     }
 
-    /// The event comes to the leads, and each prepare leaves in its slot. Turns in which something else is due are not
-    /// counted. Gives for how many agents somebody was prepared; standbys are sent to some, for nobody answers yet.
+    /// Delivers the event to the cluster leads and polls them until every prepare message has been sent. A poll is
+    /// timed only if it sends a prepare message.
+    ///
+    /// Returns the number of distinct slots in these messages. A slot counts once even if it is also sent to a standby.
     fn prepare(&mut self, staged: &Prepare, rate: &mut Rate) -> Result<usize> {
         let mut told = BTreeSet::new();
         for machine in &mut self.machines {
@@ -208,7 +213,7 @@ impl Leads {
                     if let LeadAction::ToHost { message: HostMessage::Prepare(prepare), .. } = action {
                         entries += prepare.entries.len();
                         frames += 1;
-                        self.desk.seal_action(at, action)?;
+                        self.frame_codec.encode_action(at, action)?;
                     }
                 }
                 if is_first || entries > 0 {
@@ -225,14 +230,14 @@ impl Leads {
         let mut frames = Vec::new();
         for cluster in 0..CLUSTERS {
             for reply in replies(cluster, NodeId(cluster), rate.per_frame, &body) {
-                frames.push(self.hosts.seal(self.now, &reply)?);
+                frames.push(self.hosts.encode_frame(self.now, &reply)?);
             }
         }
         self.decide(&frames, rate)
     }
 }
 
-/// The slots that an action prepares somebody for.
+/// Returns the slots in the action's prepare message, if any. A slot is identified by the id of the enrolled agent.
 fn slots(action: &LeadAction) -> impl Iterator<Item = AgentId> + '_ {
     let prepared = match action {
         LeadAction::ToHost { message: HostMessage::Prepare(prepare), .. } => prepare.entries.as_slice(),
@@ -241,33 +246,35 @@ fn slots(action: &LeadAction) -> impl Iterator<Item = AgentId> + '_ {
     prepared.iter().map(|entry| entry.slot)
 }
 
-impl Desk {
-    fn seal_action(&mut self, now: MeshTimeUs, action: &LeadAction) -> Result<()> {
+impl FrameCodec {
+    fn encode_action(&mut self, now: MeshTimeUs, action: &LeadAction) -> Result<()> {
         match action {
-            LeadAction::ToHost { message, .. } => self.seal(now, message)?,
-            LeadAction::ToParent(message) => self.seal(now, message)?,
+            LeadAction::ToHost { message, .. } => self.encode_frame(now, message)?,
+            LeadAction::ToParent(message) => self.encode_frame(now, message)?,
         };
         Ok(())
     }
 }
 
-/// Heartbeats: a host's signed batch is read, its signature checked, folded, passed on. One message is one agent's report.
+/// Measures heartbeats: decoding a host's signed batch, verifying it, aggregating it and forwarding it. One message is
+/// one agent's report.
 fn heartbeats() -> Result<Rate> {
     let mut population = Population::new(1)?;
-    let first = population.first_news(0).batches;
+    let first = population.first_update(0).batches;
     let mut rate = Rate::new("report in a signed batch", first.first().map_or(0, |b| b.signed.batch.reports.len()));
     let mut fold = HeartbeatAggregator::new();
     let mut at = MeshTimeUs(1);
     fold.set_hosts(&first.iter().map(|batch| batch.signed.batch.host).collect(), at);
-    let (mut desk, mut hosts) = (Desk::new(NodeId(0))?, Desk::new(NodeId(1))?);
+    let (mut frame_codec, mut hosts) = (FrameCodec::new(NodeId(0))?, FrameCodec::new(NodeId(1))?);
     let (context, key) = population.signer();
     for _ in 0..HEARTBEAT_ROUNDS {
         at = at.plus_us(1_000_000);
-        let frames: Vec<Vec<u8>> = first.iter().map(|batch| hosts.seal(at, &batch.signed)).collect::<Result<_>>()?;
+        let frames: Vec<Vec<u8>> =
+            first.iter().map(|batch| hosts.encode_frame(at, &batch.signed)).collect::<Result<_>>()?;
         let start: Instant = now();
         let mut messages = 0;
         for frame in &frames {
-            let signed: SignedHostBatch = desk.open(at, frame)?;
+            let signed: SignedHostBatch = frame_codec.decode_frame(at, frame)?;
             let verified = signed.verify(context, &key.public())?;
             messages += verified.batch().reports.len();
             fold.push(verified, at);
@@ -276,12 +283,12 @@ fn heartbeats() -> Result<Rate> {
         for action in fold.poll(at) {
             if let AggregatorAction::Forward(batches) = action {
                 forwarded += batches.len();
-                desk.seal(at, &batches)?;
+                frame_codec.encode_frame(at, &batches)?;
             }
         }
         rate.add(messages, frames.len(), start.elapsed());
         if forwarded as u64 != HOSTS_PER_SECTOR {
-            bail!("{forwarded} of {HOSTS_PER_SECTOR} batches were passed on");
+            bail!("only {forwarded} of {HOSTS_PER_SECTOR} batches were forwarded");
         }
     }
     Ok(rate)
@@ -324,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machines_do_what_they_are_measured_for() {
+    fn state_machines_process_every_message() {
         let rates = rates().unwrap();
         assert_eq!(rates.len(), 9);
         let agents = CLUSTERS * CLUSTER_AGENTS;

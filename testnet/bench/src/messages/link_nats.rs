@@ -1,4 +1,5 @@
-//! The same frames over NATS core: a publisher for each sender, one subscriber, the same window and confirmations.
+//! Transport benchmark over NATS core, with one publisher per sender and one subscriber. Frames, send window and
+//! acknowledgements are the same as in the mesh benchmark.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read as _, Write as _};
@@ -6,70 +7,69 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_core::time::MeshTimeUs;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_types::time::MeshTimeUs;
 
-use super::child::{CONFIRM_EVERY, Counter, Part, WINDOW, Word, say};
-use super::frames::{Desk, answer_batch};
-use crate::rival::Rival;
+use super::child::{CONFIRM_EVERY, ChildConfig, Counter, ReceiverMessage, WINDOW, send_to_parent};
+use super::frames::{FrameCodec, answer_batch};
+use crate::baseline_server::BaselineServer;
 
-/// Debian's package and program.
+/// Name of the Debian package and its binary.
 const PROGRAM: &str = "nats-server";
-/// Written at once, as our lanes write what waits in one go.
+/// Write buffer size. Writes are coalesced, as they are on our lanes.
 const WRITE_BYTES: usize = 32 << 10;
-/// Longest line of the protocol.
+/// Maximum length of a protocol line.
 const MAX_LINE_BYTES: u64 = 64 << 10;
 
-/// A server of our own, ended with us.
+/// A private NATS server, killed on drop.
 pub struct NatsServer {
-    process: Rival,
+    process: BaselineServer,
     address: String,
 }
 
 impl NatsServer {
-    /// Starts one; nothing if the program is not installed.
+    /// Starts a server. Returns `None` if NATS is not installed.
     ///
     /// # Errors
-    /// It is there and does not come up.
+    /// Fails if NATS is installed but does not start.
     pub fn start() -> Result<Option<Self>> {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let address = format!("127.0.0.1:{port}");
         let mut command = Command::new(PROGRAM);
         command.args(["-a", "127.0.0.1", "-p", &port.to_string()]);
-        let process = Rival::start(&mut command, || TcpStream::connect(&address).is_ok())?;
+        let process = BaselineServer::start(&mut command, || TcpStream::connect(&address).is_ok())?;
         Ok(process.map(|process| Self { process, address }))
     }
 
-    /// Where it listens.
+    /// Returns the server's listen address.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Its process.
+    /// Returns the server's process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.process.pid()
     }
 }
 
-/// A connection of a client.
+/// A NATS client connection.
 struct Client {
     reader: BufReader<TcpStream>,
     writer: TcpStream,
     unsent: Vec<u8>,
 }
 
-/// A message that came.
 struct Received {
     subject: String,
     body: Vec<u8>,
 }
 
 impl Client {
-    fn connect(part: &Part) -> Result<Self> {
-        let address = part.address.as_deref().context("a client needs the server's address")?;
-        let writer = TcpStream::connect(address).with_context(|| format!("no NATS at {address}"))?;
+    fn connect(part: &ChildConfig) -> Result<Self> {
+        let address = part.address.as_deref().context("the client has no server address")?;
+        let writer = TcpStream::connect(address).with_context(|| format!("cannot connect to NATS at {address}"))?;
         writer.set_nodelay(true)?;
         let reader = BufReader::with_capacity(64 << 10, writer.try_clone()?);
         let mut client = Self { reader, writer, unsent: Vec::new() };
@@ -77,7 +77,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Subscribes, and waits until the server knows.
+    /// Subscribes and waits until the server has processed the subscription.
     fn subscribe(&mut self, subject: &str) -> Result<()> {
         self.unsent.extend_from_slice(format!("SUB {subject} 1\r\nPING\r\n").as_bytes());
         self.flush()?;
@@ -102,9 +102,9 @@ impl Client {
         let mut line = String::new();
         self.reader.by_ref().take(MAX_LINE_BYTES).read_line(&mut line)?;
         match line.strip_suffix("\r\n") {
-            Some(text) if text.starts_with("-ERR") => bail!("NATS refuses: {text}"),
+            Some(text) if text.starts_with("-ERR") => bail!("NATS returned an error: {text}"),
             Some(text) => Ok(text.to_owned()),
-            None => bail!("the server closed the link"),
+            None => bail!("the server closed the connection"),
         }
     }
 
@@ -118,7 +118,8 @@ impl Client {
             let Some(rest) = line.strip_prefix("MSG ") else { continue };
             let mut words = rest.split(' ');
             let subject = words.next().unwrap_or_default().to_owned();
-            let length: usize = words.next_back().unwrap_or_default().parse().context("a message without a length")?;
+            let length: usize =
+                words.next_back().unwrap_or_default().parse().context("NATS message has no valid length")?;
             let mut body = vec![0; length + 2];
             self.reader.read_exact(&mut body)?;
             body.truncate(length);
@@ -127,15 +128,15 @@ impl Client {
     }
 }
 
-/// The subscriber: opens, counts, confirms.
+/// Runs the subscriber, which decodes, counts and acknowledges frames.
 ///
 /// # Errors
 /// See [`super::child::run`].
-pub fn receive(part: &Part) -> Result<()> {
+pub fn receive(part: &ChildConfig) -> Result<()> {
     let mut client = Client::connect(part)?;
     let mut counter = Counter::new(part)?;
     client.subscribe("answers.*")?;
-    say(&Word::Address(part.address.clone().unwrap_or_default()))?;
+    send_to_parent(&ReceiverMessage::Address(part.address.clone().unwrap_or_default()))?;
     let mut taken: HashMap<String, u64> = HashMap::new();
     loop {
         let Received { subject, body } = client.receive()?;
@@ -152,26 +153,26 @@ pub fn receive(part: &Part) -> Result<()> {
     }
 }
 
-/// A publisher: seals each batch anew and keeps the window full.
+/// Runs a publisher, which encodes every frame separately and keeps the send window full.
 ///
 /// # Errors
 /// See [`super::child::run`].
-pub fn send(part: &Part) -> Result<()> {
+pub fn send(part: &ChildConfig) -> Result<()> {
     let mut client = Client::connect(part)?;
     let subject = format!("answers.{}", part.number);
     client.subscribe(&format!("confirmed.{}", part.number))?;
     let batch = answer_batch(NodeId(u64::from(part.number)), part.per_frame);
-    let mut desk = Desk::new(NodeId(u64::from(part.number)))?;
+    let mut frame_codec = FrameCodec::new(NodeId(u64::from(part.number)))?;
     let (mut sent, mut confirmed) = (0_u64, 0_u64);
     loop {
         while sent < confirmed + WINDOW {
-            let frame = desk.seal(MeshTimeUs(1), &batch)?;
+            let frame = frame_codec.encode_frame(MeshTimeUs(1), &batch)?;
             client.publish(&subject, &frame)?;
             sent += 1;
         }
         client.flush()?;
         let word = client.receive()?;
-        let number: [u8; 8] = word.body.as_slice().try_into().context("a confirmation of another length")?;
+        let number: [u8; 8] = word.body.as_slice().try_into().context("acknowledgement has an invalid length")?;
         confirmed = u64::from_be_bytes(number);
     }
 }

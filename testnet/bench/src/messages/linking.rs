@@ -1,4 +1,4 @@
-//! Messages a second over real sockets: senders and a receiver, each a process of its own.
+//! Transport benchmark: message throughput over real sockets, with each sender and the receiver in a separate process.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -7,53 +7,53 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use serde::Serialize;
 
-use super::child::{Carrier, Part, Word};
+use super::child::{ChildConfig, ReceiverMessage, TransportKind};
 use super::frames::CLUSTER_AGENTS;
 use super::link_nats::NatsServer;
 use crate::tools::cpu_of;
 
-/// Senders beside the one receiver: two processes, and ten.
+/// Sender counts to measure. With the receiver, these give 2 and 10 processes.
 const SENDERS: [u8; 2] = [1, 9];
 
-/// What one measurement gave.
+/// The result of one transport measurement.
 #[derive(Clone, Debug, Serialize)]
 pub struct LinkRate {
-    pub carrier: Carrier,
-    /// Processes, without a server between them.
+    pub carrier: TransportKind,
+    /// Number of processes, excluding the NATS server.
     pub processes: u8,
-    /// Answers in a frame.
+    /// Number of answers per frame.
     pub per_frame: usize,
-    /// Answers that came a second.
+    /// Answers received per second.
     pub messages_per_s: f64,
-    /// Frames that came a second.
+    /// Frames received per second.
     pub frames_per_s: f64,
-    /// What all processes, a server included, used: share of one core, in ppm.
+    /// CPU use of all processes including the NATS server, in parts per million of one core.
     pub cpu_ppm: u64,
 }
 
-/// Processes that end with us.
+/// Child processes that are killed on drop.
 struct Children(Vec<Child>);
 
 impl Drop for Children {
     fn drop(&mut self) {
         for child in &mut self.0 {
-            // What fails here fails for a process that is gone already.
+            // These calls fail only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-/// Both carriers, two and ten processes, batched and one by one; ours alone where NATS is not installed.
+/// Measures both transports with 2 and 10 processes, with and without batching. Skips NATS if it is not installed.
 ///
 /// # Errors
-/// A process failed: a figure would mean nothing.
+/// Fails if a process fails, because the results would be invalid.
 pub fn rates(duration: Duration, mut progress: impl FnMut(&str)) -> Result<Vec<LinkRate>> {
     let mut rates = Vec::new();
     for per_frame in [CLUSTER_AGENTS as usize, 1] {
         for senders in SENDERS {
-            for carrier in [Carrier::Mesh, Carrier::Nats] {
-                progress(&format!("{carrier}, {} processes, {per_frame} a frame", senders + 1));
+            for carrier in [TransportKind::Mesh, TransportKind::Nats] {
+                progress(&format!("{carrier}, {} processes, {per_frame} per frame", senders + 1));
                 rates.extend(rate(carrier, senders, per_frame, duration)?);
             }
         }
@@ -61,26 +61,26 @@ pub fn rates(duration: Duration, mut progress: impl FnMut(&str)) -> Result<Vec<L
     Ok(rates)
 }
 
-fn rate(carrier: Carrier, senders: u8, per_frame: usize, duration: Duration) -> Result<Option<LinkRate>> {
+fn rate(carrier: TransportKind, senders: u8, per_frame: usize, duration: Duration) -> Result<Option<LinkRate>> {
     let server = match carrier {
-        Carrier::Mesh => None,
-        Carrier::Nats => match NatsServer::start()? {
+        TransportKind::Mesh => None,
+        TransportKind::Nats => match NatsServer::start()? {
             Some(server) => Some(server),
             None => return Ok(None),
         },
     };
     let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let address = server.as_ref().map(|server| server.address().to_owned());
-    let mut part = Part { carrier, number: 0, per_frame, address, duration_ms };
+    let mut part = ChildConfig { carrier, number: 0, per_frame, address, duration_ms };
     let mut children = Children(vec![start(&part, Stdio::piped())?]);
     let out =
-        children.0.first_mut().and_then(|receiver| receiver.stdout.take()).context("no output of the receiver")?;
+        children.0.first_mut().and_then(|receiver| receiver.stdout.take()).context("the receiver has no stdout")?;
     let mut words = BufReader::new(out).lines();
-    let mut next = || -> Result<Word> {
-        let line = words.next().context("the receiver ended early")??;
-        serde_json::from_str(&line).with_context(|| format!("the receiver says {line:?}"))
+    let mut next = || -> Result<ReceiverMessage> {
+        let line = words.next().context("the receiver exited early")??;
+        serde_json::from_str(&line).with_context(|| format!("unexpected output from the receiver: {line:?}"))
     };
-    let Word::Address(address) = next()? else { bail!("the receiver does not say where it is") };
+    let ReceiverMessage::Address(address) = next()? else { bail!("the receiver did not report its address") };
     part.address = Some(address);
     for number in 1..=senders {
         part.number = number;
@@ -88,12 +88,14 @@ fn rate(carrier: Carrier, senders: u8, per_frame: usize, duration: Duration) -> 
     }
     let pids: Vec<u32> = children.0.iter().map(Child::id).chain(server.as_ref().map(NatsServer::pid)).collect();
     let cpu = || pids.iter().map(|pid| cpu_of(*pid).unwrap_or_default()).sum::<Duration>();
-    let Word::Begin = next()? else { bail!("the receiver does not begin") };
+    let ReceiverMessage::Begin = next()? else { bail!("the receiver did not report the start of the measurement") };
     let before = cpu();
-    // Halfway, since the receiver is gone when it has told the end.
+    // Sample CPU time halfway through, because the receiver exits as soon as it has reported its counts.
     std::thread::sleep(duration / 2);
     let used = cpu().saturating_sub(before);
-    let Word::End { messages, frames, took_us } = next()? else { bail!("the receiver does not end") };
+    let ReceiverMessage::End { messages, frames, took_us } = next()? else {
+        bail!("the receiver did not report its final counts")
+    };
     let seconds = took_us as f64 / 1e6;
     Ok(Some(LinkRate {
         carrier,
@@ -105,13 +107,13 @@ fn rate(carrier: Carrier, senders: u8, per_frame: usize, duration: Duration) -> 
     }))
 }
 
-fn start(part: &Part, out: Stdio) -> Result<Child> {
-    let program = std::env::current_exe().context("this program's file can't be found")?;
+fn start(part: &ChildConfig, out: Stdio) -> Result<Child> {
+    let program = std::env::current_exe().context("cannot locate the current executable")?;
     Command::new(program)
         .args(["messages", "--part"])
         .arg(serde_json::to_string(part)?)
         .stdin(Stdio::null())
         .stdout(out)
         .spawn()
-        .context("a process of the measurement can't be started")
+        .context("cannot start a benchmark process")
 }

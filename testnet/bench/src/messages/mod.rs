@@ -1,4 +1,10 @@
-//! `bench messages`: messages a second, decided by one core and carried between processes.
+//! Message benchmark (`bench messages`): measures message throughput in two ways.
+//!
+//! - [`deciding`] times decoding, the cluster lead's state machine and encoding on one core, without sockets.
+//! - [`linking`] sends the same frames between processes, over mesh lanes ([`link_mesh`]) and over NATS
+//!   ([`link_nats`]).
+//!
+//! [`run`] repeats both and returns a [`MessagesReport`].
 
 pub mod child;
 pub mod deciding;
@@ -13,36 +19,36 @@ use anyhow::Result;
 use mesh30k_terminal::{grouped, table};
 use serde::Serialize;
 
-use self::child::Carrier;
-pub use self::child::Part;
+pub use self::child::ChildConfig;
+use self::child::TransportKind;
 pub use self::deciding::Rate;
 pub use self::linking::LinkRate;
 use crate::tools::median;
 
-/// How long and how often.
+/// Options of `bench messages`.
 #[derive(Clone, Copy, Debug)]
 pub struct MessagesOptions {
-    /// Length of each measurement of a link.
+    /// Duration of each transport measurement.
     pub duration: Duration,
-    /// Runs, of which the median is shown.
+    /// Number of runs; the median is reported.
     pub runs: usize,
-    /// Only what one core decides.
+    /// Measure only single-core processing.
     pub core_only: bool,
 }
 
-/// All runs.
+/// The results of all runs.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct MessagesReport {
-    /// Decided by one core, by run.
+    /// Single-core throughput, one entry per run.
     pub decided: Vec<Vec<Rate>>,
-    /// Carried between processes, by run.
+    /// Throughput between processes, one entry per run.
     pub carried: Vec<Vec<LinkRate>>,
 }
 
-/// Measures.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// Something measured went wrong: a figure would mean nothing.
+/// Fails if any measured operation fails, because the results would be invalid.
 pub fn run(options: &MessagesOptions, mut progress: impl FnMut(&str)) -> Result<MessagesReport> {
     let mut report = MessagesReport::default();
     for run in 1..=options.runs {
@@ -59,17 +65,18 @@ impl MessagesReport {
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![format!(
-            "decided by one core, from frame to frame; one message is one agent's; median of {} runs",
+            "processed on one core (decode, handle, encode), one message per agent; median of {} runs",
             self.decided.len()
         )];
-        lines.extend(table(&["kind", "in a frame", "messages/s"], &[1, 2], self.decided_rows()));
+        lines.extend(table(&["kind", "per frame", "messages/s"], &[1, 2], self.decided_rows()));
         if self.carried.iter().any(|run| !run.is_empty()) {
-            lines.push(format!("carried between processes; median of {} runs", self.carried.len()));
-            let headings = ["carrier", "processes", "in a frame", "messages/s", "frames/s", "CPU, cores"];
+            lines.push(format!("sent between processes; median of {} runs", self.carried.len()));
+            let headings = ["transport", "processes", "per frame", "messages/s", "frames/s", "CPU, cores"];
             lines.extend(table(&headings, &[1, 2, 3, 4, 5], self.carried_rows()));
-            if !self.carried.iter().flatten().any(|rate| rate.carrier == Carrier::Nats) {
+            if !self.carried.iter().flatten().any(|rate| rate.carrier == TransportKind::Nats) {
                 lines.push(
-                    "nats-server is not installed, so ours stands alone; `apt-get install nats-server` puts it beside."
+                    "nats-server is not installed; skipping the comparison. Install it with `apt-get install \
+                     nats-server`."
                         .to_owned(),
                 );
             }
@@ -80,8 +87,8 @@ impl MessagesReport {
     fn decided_rows(&self) -> Vec<Vec<String>> {
         let Some(first) = self.decided.first() else { return Vec::new() };
         let row = |(at, rate): (usize, &Rate)| {
-            let figures = self.decided.iter().filter_map(|run| run.get(at)).map(Rate::per_s).collect();
-            vec![rate.kind.to_owned(), rate.per_frame.to_string(), grouped(median(figures) as u64)]
+            let samples = self.decided.iter().filter_map(|run| run.get(at)).map(Rate::per_s).collect();
+            vec![rate.kind.to_owned(), rate.per_frame.to_string(), grouped(median(samples) as u64)]
         };
         first.iter().enumerate().map(row).collect()
     }
@@ -89,8 +96,8 @@ impl MessagesReport {
     fn carried_rows(&self) -> Vec<Vec<String>> {
         let Some(first) = self.carried.first() else { return Vec::new() };
         let row = |(at, rate): (usize, &LinkRate)| {
-            let of = |figure: fn(&LinkRate) -> f64| {
-                median(self.carried.iter().filter_map(|run| run.get(at)).map(figure).collect())
+            let of = |value: fn(&LinkRate) -> f64| {
+                median(self.carried.iter().filter_map(|run| run.get(at)).map(value).collect())
             };
             vec![
                 rate.carrier.to_string(),

@@ -1,38 +1,42 @@
-//! Thirty thousand agents and what they report: the same on both sides, by seed.
+//! Generates 30,000 agents and their reports from a seed. Both systems under test get the same data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_core::heartbeat::{AgentReport, BatchKind, CommittedBatch, FULL_EVERY, HostBatch};
-use mesh30k_core::lead::{Fencing, SectorNews};
-use mesh30k_core::registry::{AgentRegistration, AgentState, Capabilities, EnergySource, Impedance};
-use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::Hlc;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Region, SectorId};
+use mesh30k_membership_core::agent_state::{AgentState, EnergySource};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::heartbeat::{AgentReport, BatchKind, CommittedBatch, FULL_EVERY, HostBatch};
+use mesh30k_membership_core::impedance::Impedance;
+use mesh30k_membership_core::lead::SectorDelta;
+use mesh30k_membership_core::registry::{AgentRegistration, Capabilities};
+use mesh30k_types::time::TimeUs;
+use mesh30k_types::wire::Hlc;
 
-use crate::tools::Numbers;
+use crate::tools::SplitMix64;
 
-/// Sectors of the mesh.
+/// Number of sectors.
 pub const SECTORS: u64 = 100;
-/// Hosts of a sector.
+/// Hosts per sector.
 pub const HOSTS_PER_SECTOR: u64 = 4;
-/// Agents of a host.
+/// Agents per host.
 pub const AGENTS_PER_HOST: u64 = 75;
-/// Agents of a sector.
+/// Agents per sector.
 pub const AGENTS_PER_SECTOR: u64 = HOSTS_PER_SECTOR * AGENTS_PER_HOST;
-/// Agents of the mesh.
+/// Total number of agents.
 pub const AGENTS: u64 = SECTORS * AGENTS_PER_SECTOR;
-/// Agents that change in one entry of a sector group: 400 entries a second make 6,000 changes.
+/// Agents updated per sector log entry. At 400 entries per second, this gives 6,000 updates per second.
 pub const CHANGES_PER_ENTRY: usize = 15;
-/// Capabilities beside the one everybody has; each agent has one of these.
+/// Number of special capabilities. Each agent has exactly one of them, plus one capability that is common to all
+/// agents.
 pub const SPECIAL_CAPABILITIES: u64 = 16;
-/// The instant everything is read at.
+/// The fixed time at which all reads are evaluated.
 pub const NOW: TimeUs = TimeUs(1_000_000_000);
 
-/// The mesh that both sides hold.
+/// The generated agents and their latest reports.
 pub struct Population {
-    numbers: Numbers,
+    numbers: SplitMix64,
     context: ChainContext,
     key: SecretKey,
     sequences: BTreeMap<NodeId, u64>,
@@ -41,14 +45,14 @@ pub struct Population {
 }
 
 impl Population {
-    /// The population of a seed.
+    /// Creates the population for a seed.
     ///
     /// # Errors
-    /// Never in practice: the name of the chain is well formed.
+    /// Does not fail in practice, because the chain name is a valid constant.
     pub fn new(seed: u64) -> anyhow::Result<Self> {
         let context = ChainContext { chain: ChainId::new("bench")?, genesis: Hash([7; 32]) };
         Ok(Self {
-            numbers: Numbers::new(seed),
+            numbers: SplitMix64::new(seed),
             context,
             key: SecretKey::from_seed([9; 32]),
             sequences: BTreeMap::new(),
@@ -57,19 +61,19 @@ impl Population {
         })
     }
 
-    /// The chain and the key that all hosts sign with.
+    /// Returns the chain context and the signing key. All hosts share this key.
     #[must_use]
     pub const fn signer(&self) -> (&ChainContext, &SecretKey) {
         (&self.context, &self.key)
     }
 
-    /// Seats of a sector.
+    /// Returns the agent registrations of a sector.
     ///
     /// # Errors
-    /// Never in practice: the region is well formed.
-    pub fn seats(sector: u64) -> anyhow::Result<Vec<AgentRegistration>> {
-        let mut numbers = Numbers::new(sector);
-        let mut seat = |place: u64| {
+    /// Does not fail in practice, because the regions are valid constants.
+    pub fn registrations(sector: u64) -> anyhow::Result<Vec<AgentRegistration>> {
+        let mut numbers = SplitMix64::new(sector);
+        let mut registration = |place: u64| {
             let special = 1 << (1 + numbers.below(SPECIAL_CAPABILITIES));
             let class = AgentClass::ALL.get(numbers.below(5) as usize).copied().unwrap_or(AgentClass::C);
             let region = if numbers.below(3) == 0 { *b"KE" } else { *b"NO" };
@@ -82,23 +86,23 @@ impl Population {
                 region: Region::new(region).map_err(anyhow::Error::new)?,
             })
         };
-        (0..AGENTS_PER_SECTOR).map(&mut seat).collect()
+        (0..AGENTS_PER_SECTOR).map(&mut registration).collect()
     }
 
-    /// The first, full batches of a sector's hosts, as a voter tells them.
-    pub fn first_news(&mut self, sector: u64) -> SectorNews {
-        let from = Fencing::NONE;
+    /// Returns a sector's initial update. It contains a full batch of reports from each host.
+    pub fn first_update(&mut self, sector: u64) -> SectorDelta {
+        let from = FencingToken::NONE;
         let batches: Vec<CommittedBatch> = (0..HOSTS_PER_SECTOR)
             .map(|host| {
                 let places = host * AGENTS_PER_HOST..(host + 1) * AGENTS_PER_HOST;
                 self.batch(sector, host, &places.collect())
             })
             .collect();
-        news(sector, from, batches)
+        update(sector, from, batches)
     }
 
-    /// The next entry of a sector: one host reports what changed; and which agents these are.
-    pub fn next_news(&mut self, sector: u64, from: Fencing) -> (SectorNews, Vec<AgentId>) {
+    /// Returns a sector's next update and the ids of the changed agents. Each update covers one host.
+    pub fn next_update(&mut self, sector: u64, from: FencingToken) -> (SectorDelta, Vec<AgentId>) {
         let host = self.numbers.below(HOSTS_PER_SECTOR);
         let mut places = BTreeSet::new();
         while places.len() < CHANGES_PER_ENTRY {
@@ -106,10 +110,10 @@ impl Population {
         }
         let batch = self.batch(sector, host, &places);
         let changed = places.iter().map(|place| agent_id(sector, *place)).collect();
-        (news(sector, from, vec![batch]), changed)
+        (update(sector, from, vec![batch]), changed)
     }
 
-    /// What an agent reported last.
+    /// Returns an agent's latest report.
     #[must_use]
     pub fn report_of(&self, agent: AgentId) -> Option<&AgentReport> {
         self.reports.get(&agent)
@@ -123,7 +127,7 @@ impl Population {
         let sequence = self.sequences.entry(host_id(sector, host)).or_insert(0);
         let base = *sequence;
         *sequence += 1;
-        // As hosts do: everything at first and every so often, else what changed.
+        // Like a real host, start with a full batch and repeat it periodically. Send deltas in between.
         let is_full = base == 0 || sequence.is_multiple_of(u64::from(FULL_EVERY));
         let (kind, told) = if is_full {
             (BatchKind::Full, (host * AGENTS_PER_HOST..(host + 1) * AGENTS_PER_HOST).collect())
@@ -135,7 +139,7 @@ impl Population {
         let batch = HostBatch { host: host_id(sector, host), sequence: base + 1, sent, kind, reports };
         self.index += 1;
         let signed = batch.sign(&self.context, &self.key);
-        CommittedBatch { position: Fencing::new(1, self.index), signed }
+        CommittedBatch { position: FencingToken::new(1, self.index), signed }
     }
 
     fn report(&mut self, agent: AgentId) -> AgentReport {
@@ -162,18 +166,18 @@ impl Population {
     }
 }
 
-fn news(sector: u64, from: Fencing, batches: Vec<CommittedBatch>) -> SectorNews {
+fn update(sector: u64, from: FencingToken, batches: Vec<CommittedBatch>) -> SectorDelta {
     let to = batches.last().map_or(from, |batch| batch.position);
-    SectorNews { sector: SectorId(sector as u32), from, to, batches, leases: Vec::new(), quarantine: None }
+    SectorDelta { sector: SectorId(sector as u32), from, to, batches, leases: Vec::new(), quarantine: None }
 }
 
-/// The agent at a place of a sector; numbers begin at 1.
+/// Returns the id of the agent with index `place` in `sector`. Ids start at 1.
 #[must_use]
 pub const fn agent_id(sector: u64, place: u64) -> AgentId {
     AgentId(sector * AGENTS_PER_SECTOR + place + 1)
 }
 
-/// A host of a sector; numbers begin at 1.
+/// Returns the id of a host within a sector. Ids start at 1.
 #[must_use]
 pub const fn host_id(sector: u64, host: u64) -> NodeId {
     NodeId(sector * HOSTS_PER_SECTOR + host + 1)

@@ -1,4 +1,4 @@
-//! A Redis of our own: on a private socket, without persistence, ended with us.
+//! A private Redis server on a Unix socket, without persistence, killed on drop.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,46 +6,46 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::resp::Client;
-use crate::rival::Rival;
+use crate::baseline_server::BaselineServer;
 
-/// Debian's package and program.
+/// Name of the Debian package and its binary.
 const PROGRAM: &str = "redis-server";
 
-/// A running server. The process ends before its folder goes.
+/// A running server. Field order ensures that the process is killed before its directory is deleted.
 pub struct RedisServer {
-    process: Rival,
+    process: BaselineServer,
     folder: Folder,
 }
 
-/// Where its socket lies; deleted when nobody needs it.
+/// The directory that holds the socket, deleted on drop.
 struct Folder(PathBuf);
 
 impl RedisServer {
-    /// Starts one; nothing if the program is not installed.
+    /// Starts a server. Returns `None` if Redis is not installed.
     ///
     /// # Errors
-    /// It is there and does not come up.
+    /// Fails if Redis is installed but does not start.
     pub fn start() -> Result<Option<Self>> {
         let folder = Folder(std::env::temp_dir().join(format!("mesh30k-bench-redis-{}", std::process::id())));
         std::fs::create_dir_all(&folder.0)?;
         let mut command = Command::new(PROGRAM);
         command.args(["--port", "0", "--save", "", "--appendonly", "no", "--daemonize", "no", "--unixsocket"]);
         command.arg(folder.socket()).current_dir(&folder.0);
-        let process = Rival::start(&mut command, || {
+        let process = BaselineServer::start(&mut command, || {
             Client::connect(&folder.socket()).and_then(|mut client| client.call(&[b"PING"])).is_ok()
         })?;
         Ok(process.map(|process| Self { process, folder }))
     }
 
-    /// A new connection.
+    /// Opens a new connection.
     ///
     /// # Errors
-    /// It does not listen.
+    /// Fails if the server is not listening.
     pub fn connect(&self) -> Result<Client> {
         Client::connect(&self.folder.socket())
     }
 
-    /// Its process.
+    /// Returns the server's process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.process.pid()

@@ -1,4 +1,4 @@
-//! A small client of Redis (RESP2) over a Unix socket: one command at a time, or many in one go.
+//! A minimal Redis client (RESP2) over a Unix socket, with optional pipelining.
 
 use std::io::{BufRead, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -6,79 +6,80 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 
-/// Longest bulk reply that is taken, in bytes.
+/// Maximum accepted size of a bulk reply, in bytes.
 const MAX_BULK_BYTES: i64 = 16 << 20;
-/// Longest array that is taken.
+/// Maximum accepted array length.
 const MAX_ARRAY: i64 = 1 << 20;
 
-/// An answer.
+/// A Redis reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// A status, or nothing.
+    /// A simple string, such as `OK`.
     Status(String),
     Integer(i64),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Vec<u8>),
-    /// Several answers.
+    /// An array of replies.
     Array(Vec<Self>),
-    /// There is no such thing.
+    /// The null reply.
     Nil,
 }
 
 impl Reply {
-    /// The bytes of a bulk reply.
+    /// Returns the bytes of a bulk reply.
     #[must_use]
     pub fn bytes(&self) -> Option<&[u8]> {
         if let Self::Bulk(bytes) = self { Some(bytes) } else { None }
     }
 
-    /// The answers of an array; none of anything else.
+    /// Returns the items of an array reply, or an empty slice for any other reply.
     #[must_use]
     pub fn items(&self) -> &[Self] {
         if let Self::Array(items) = self { items } else { &[] }
     }
 }
 
-/// A connection.
+/// A connection to Redis.
 pub struct Client {
     reader: BufReader<UnixStream>,
     writer: UnixStream,
-    /// Commands that wait to be sent.
+    /// Queued commands that have not been sent.
     unsent: Vec<Vec<u8>>,
 }
 
 impl Client {
-    /// Connects to the server behind a socket.
+    /// Connects to the server at a Unix socket.
     ///
     /// # Errors
-    /// Nobody listens there.
+    /// Fails if the server is not listening.
     pub fn connect(socket: &Path) -> Result<Self> {
-        let writer = UnixStream::connect(socket).with_context(|| format!("no Redis at {}", socket.display()))?;
+        let writer =
+            UnixStream::connect(socket).with_context(|| format!("cannot connect to Redis at {}", socket.display()))?;
         let reader = BufReader::with_capacity(1 << 16, writer.try_clone()?);
         Ok(Self { reader, writer, unsent: Vec::new() })
     }
 
-    /// Puts a command into the next go.
+    /// Queues a command for the next flush.
     pub fn queue(&mut self, command: &[&[u8]]) {
         let mut bytes = Vec::new();
         encode(command, &mut bytes);
         self.unsent.push(bytes);
     }
 
-    /// Sends what is queued, all in one go, and gives the answers in order.
+    /// Sends all queued commands as one pipeline and returns the replies in order.
     ///
     /// # Errors
-    /// The link breaks or the server refuses a command.
+    /// Fails on a connection error or an error reply.
     pub fn flush(&mut self) -> Result<Vec<Reply>> {
         let commands = std::mem::take(&mut self.unsent);
         self.writer.write_all(&commands.concat())?;
         commands.iter().map(|_| self.reply()).collect()
     }
 
-    /// Sends what is queued, each command after the answer to the one before.
+    /// Sends the queued commands one at a time, waiting for each reply.
     ///
     /// # Errors
-    /// As [`Self::flush`].
+    /// Same as [`Self::flush`].
     pub fn flush_each(&mut self) -> Result<()> {
         for command in std::mem::take(&mut self.unsent) {
             self.writer.write_all(&command)?;
@@ -87,13 +88,13 @@ impl Client {
         Ok(())
     }
 
-    /// One command and its answer.
+    /// Sends one command and returns its reply.
     ///
     /// # Errors
-    /// As [`Self::flush`].
+    /// Same as [`Self::flush`].
     pub fn call(&mut self, command: &[&[u8]]) -> Result<Reply> {
         self.queue(command);
-        self.flush()?.pop().context("no answer")
+        self.flush()?.pop().context("no reply from Redis")
     }
 
     fn reply(&mut self) -> Result<Reply> {
@@ -113,11 +114,11 @@ fn encode(command: &[&[u8]], into: &mut Vec<u8>) {
 fn read(reader: &mut impl BufRead) -> Result<Reply> {
     let mut line = String::new();
     reader.by_ref().take(1 << 16).read_line(&mut line)?;
-    let Some(text) = line.strip_suffix("\r\n") else { bail!("the server closed the link") };
-    let (kind, rest) = text.split_at_checked(1).context("an empty answer")?;
+    let Some(text) = line.strip_suffix("\r\n") else { bail!("the server closed the connection") };
+    let (kind, rest) = text.split_at_checked(1).context("empty reply from Redis")?;
     match kind {
         "+" => Ok(Reply::Status(rest.to_owned())),
-        "-" => bail!("Redis refuses: {rest}"),
+        "-" => bail!("Redis returned an error: {rest}"),
         ":" => Ok(Reply::Integer(rest.parse()?)),
         "$" => match rest.parse::<i64>()? {
             -1 => Ok(Reply::Nil),
@@ -127,14 +128,14 @@ fn read(reader: &mut impl BufRead) -> Result<Reply> {
                 bytes.truncate(length as usize);
                 Ok(Reply::Bulk(bytes))
             }
-            length => bail!("a bulk answer of {length} bytes"),
+            length => bail!("invalid bulk reply length {length}"),
         },
         "*" => match rest.parse::<i64>()? {
             -1 => Ok(Reply::Nil),
             length @ 0..=MAX_ARRAY => Ok(Reply::Array((0..length).map(|_| read(reader)).collect::<Result<_>>()?)),
-            length => bail!("an array of {length} answers"),
+            length => bail!("invalid array length {length}"),
         },
-        _ => bail!("an answer that begins with {kind:?}"),
+        _ => bail!("unknown reply type {kind:?}"),
     }
 }
 
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_and_answers_are_as_the_protocol_has_them() {
+    fn encodes_commands_and_decodes_replies() {
         let mut bytes = Vec::new();
         encode(&[b"SET", b"k", b"v\r\n"], &mut bytes);
         assert_eq!(bytes, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3\r\nv\r\n\r\n");

@@ -1,4 +1,4 @@
-//! The same records, changes and questions at Redis: a hash for each agent, a sorted set for each capability.
+//! Runs the registry workload on Redis, with one hash per agent and one sorted set per capability.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,55 +6,58 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_core::lead::Fencing;
-use mesh30k_core::registry::{AgentRegistration, Record};
-use mesh30k_core::wire::Hlc;
 use mesh30k_ledger::types::AgentId;
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::registry::{AgentRegistration, Record};
+use mesh30k_types::wire::Hlc;
 
-use super::load::{BEST, Load, MAX_SCORE, Question};
+use super::load::{BEST, Load, MAX_SCORE, ReadRequest};
 use super::ours::{LEAD_IN, ppm};
 use super::population::{NOW, Population, SECTORS};
 use super::redis_server::RedisServer;
 use super::resp::{Client, Reply};
 use super::result::Side;
-use crate::tools::{Spread, cpu_of, cpu_of_thread, now, rss_of, spin_until};
+use crate::tools::{LatencyStats, cpu_of, cpu_of_thread, now, rss_of, spin_until};
 
-/// Reads asked together in the pipelined figure.
+/// Number of reads per pipeline in the pipelined read measurement.
 const TOGETHER: u32 = 16;
-/// A sleeping thread wakes late by about this; so long it looks at the clock instead.
+/// Typical wake-up latency of a sleeping thread. The reader stops sleeping this long before its deadline and then
+/// busy-waits.
 const SPIN: Duration = Duration::from_micros(70);
-/// Rounds of the figures that are taken one after the other.
+/// Number of rounds in the sequential measurements.
 const ROUNDS: u32 = 500;
 
-/// A Redis filled with the population.
-pub struct Theirs {
+/// A Redis server loaded with all agents.
+pub struct RedisBench {
     server: RedisServer,
-    seats: BTreeMap<AgentId, AgentRegistration>,
+    registrations: BTreeMap<AgentId, AgentRegistration>,
     rss_bytes: u64,
 }
 
-/// One entry's records.
+/// The updated records of one log entry.
 type Entry = Vec<Record>;
 
-impl Theirs {
-    /// Starts a server and fills it; nothing where it is not installed.
+impl RedisBench {
+    /// Starts and loads a server. Returns `None` if Redis is not installed.
     ///
     /// # Errors
-    /// The server does not come up or refuses.
+    /// Fails if the server does not start or returns an error.
     pub fn fill(population: &Population) -> Result<Option<Self>> {
         let Some(server) = RedisServer::start()? else { return Ok(None) };
-        let mut seats = BTreeMap::new();
+        let mut registrations = BTreeMap::new();
         for sector in 0..SECTORS {
-            seats.extend(Population::seats(sector)?.into_iter().map(|seat| (seat.agent, seat)));
+            registrations.extend(
+                Population::registrations(sector)?.into_iter().map(|registration| (registration.agent, registration)),
+            );
         }
-        let mut theirs = Self { server, seats, rss_bytes: 0 };
+        let mut theirs = Self { server, registrations, rss_bytes: 0 };
         let before = rss_of(theirs.server.pid())?;
         let mut client = theirs.server.connect()?;
-        let agents: Vec<AgentId> = theirs.seats.keys().copied().collect();
+        let agents: Vec<AgentId> = theirs.registrations.keys().copied().collect();
         for some in agents.chunks(500) {
             for record in theirs.records(population, some)? {
-                let seat = seat_fields(&record);
-                queue_hash(&mut client, record.agent, &seat);
+                let registration = registration_fields(&record);
+                queue_hash(&mut client, record.agent, &registration);
                 queue_change(&mut client, &record);
             }
             client.flush()?;
@@ -65,17 +68,18 @@ impl Theirs {
 
     fn records(&self, population: &Population, agents: &[AgentId]) -> Result<Entry> {
         let record = |agent: &AgentId| {
-            let (seat, report) = self.seats.get(agent).zip(population.report_of(*agent)).context("an unknown agent")?;
-            Ok(Record::new(seat, report, Hlc { wall: NOW, logical: 0 }, 1))
+            let (registration, report) =
+                self.registrations.get(agent).zip(population.report_of(*agent)).context("unknown agent")?;
+            Ok(Record::new(registration, report, Hlc { wall: NOW, logical: 0 }, 1))
         };
         agents.iter().map(record).collect()
     }
 
-    /// Puts the load on it. `pipelined`: each entry's changes and each query's records in one go; else every command is
-    /// awaited.
+    /// Runs the workload. If `pipelined` is set, the client uses one pipeline per log entry and one for the records of
+    /// each query. Otherwise it waits for every reply.
     ///
     /// # Errors
-    /// The server refuses or goes away.
+    /// Fails if the server returns an error or disconnects.
     pub fn run(&self, population: &mut Population, load: &Load, pipelined: bool) -> Result<Side> {
         let entries = self.entries(population, load)?;
         let is_over = AtomicBool::new(false);
@@ -88,9 +92,9 @@ impl Theirs {
             is_over.store(true, Ordering::Release);
             (writes, reads.join())
         });
-        let Ok(reads) = reads else { bail!("the reading thread failed") };
+        let Ok(reads) = reads else { bail!("the reader thread panicked") };
         let ((reads, queries), lags) = (reads?, writes?);
-        // The server answers both: what changes alone cost takes a run without questions.
+        // Run the updates again without reads. Otherwise the server's CPU time would include the cost of the reads.
         let entries = self.entries(population, load)?;
         let (server, client) = (cpu_of(self.server.pid())?, cpu_of_thread()?);
         write(&mut writer, load, now(), &entries, pipelined)?;
@@ -98,11 +102,11 @@ impl Theirs {
         let together = pipelined.then(|| self.one_after_the_other()).transpose()?;
         Ok(Side {
             rss_bytes: self.rss_bytes,
-            read: Spread::of(reads),
+            read: LatencyStats::of(reads),
             read_pipelined: together.map(|(reads, _)| reads),
-            query: Spread::of(queries),
+            query: LatencyStats::of(queries),
             query_ids: together.map(|(_, names)| names),
-            lag: Spread::of(lags),
+            lag: LatencyStats::of(lags),
             changes_cpu_ppm: ppm(cpu, load.duration),
         })
     }
@@ -111,14 +115,14 @@ impl Theirs {
         let sectors = (0..SECTORS).cycle().take(load.entries());
         sectors
             .map(|sector| {
-                let (_, changed) = population.next_news(sector, Fencing::NONE);
+                let (_, changed) = population.next_update(sector, FencingToken::NONE);
                 self.records(population, &changed)
             })
             .collect()
     }
 
-    /// Sixteen reads in one go, and names without records.
-    fn one_after_the_other(&self) -> Result<(Spread, Spread)> {
+    /// Measures the latency of pipelined reads (16 at a time) and of id-only queries.
+    fn one_after_the_other(&self) -> Result<(LatencyStats, LatencyStats)> {
         let mut client = self.server.connect()?;
         let (mut reads, mut names) = (Vec::new(), Vec::new());
         for round in 0..ROUNDS {
@@ -131,7 +135,7 @@ impl Theirs {
             names_of(&mut client, 1 + round % 16)?;
             names.push(now() - start);
         }
-        Ok((Spread::of(reads), Spread::of(names)))
+        Ok((LatencyStats::of(reads), LatencyStats::of(names)))
     }
 }
 
@@ -162,23 +166,23 @@ type Asked = (Vec<Duration>, Vec<Duration>);
 
 fn ask(client: &mut Client, load: &Load, start: Instant, pipelined: bool, is_over: &AtomicBool) -> Result<Asked> {
     let (mut reads, mut queries) = Asked::default();
-    for (at, question) in load.questions() {
+    for (at, question) in load.read_requests() {
         if is_over.load(Ordering::Acquire) {
             break;
         }
         let due = start + at;
-        // The server may need this core until shortly before.
+        // Sleep until just before the deadline, because the server may need this core.
         thread::sleep((due - SPIN).saturating_duration_since(now()));
         spin_until(due);
         match question {
-            Question::Read(agent) => {
+            ReadRequest::Read(agent) => {
                 let record = client.call(&[b"HGETALL", &key(agent)])?;
                 if record.items().is_empty() {
-                    bail!("Redis lost agent {agent}");
+                    bail!("Redis has no record for agent {agent}");
                 }
                 reads.push(now().saturating_duration_since(due));
             }
-            Question::Best(capability) => {
+            ReadRequest::Best(capability) => {
                 let names = names_of(client, capability)?;
                 for name in names.items().iter().filter_map(Reply::bytes) {
                     client.queue(&[b"HGETALL", &[b"a:", name].concat()]);
@@ -204,8 +208,8 @@ fn key(agent: AgentId) -> Vec<u8> {
     format!("a:{}", agent.0).into_bytes()
 }
 
-/// What the ledger says of an agent; written once.
-fn seat_fields(record: &Record) -> Vec<(&'static str, String)> {
+/// Returns an agent's registration fields, which come from the ledger and are written once.
+fn registration_fields(record: &Record) -> Vec<(&'static str, String)> {
     vec![
         ("class", record.class.to_string()),
         ("host", record.host.to_string()),
@@ -215,7 +219,8 @@ fn seat_fields(record: &Record) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// What a report changes: the rest of the record, and its place among those of each of its capabilities.
+/// Queues the commands that store one report. They update the agent's hash, and its score in the sorted set of each of
+/// its capabilities.
 fn queue_change(client: &mut Client, record: &Record) {
     let impedance = &record.impedance;
     let fields = [

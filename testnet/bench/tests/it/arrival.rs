@@ -1,11 +1,13 @@
-//! A small bench from end to end: what is written agrees with itself, and a bench that is stopped goes on.
+//! End-to-end tests of a small arrival benchmark: the output files are consistent, and an interrupted benchmark
+//! resumes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mesh30k_bench::arrival::{ArrivalBench, BenchError, Progress, run_bench, tables, write_all};
-use mesh30k_sim::{Scenario, SimConfig, StrategyKind};
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{Scenario, SimConfig};
 use serde_json::Value;
 
 fn small() -> ArrivalBench {
@@ -26,7 +28,7 @@ fn small() -> ArrivalBench {
     }
 }
 
-/// Runs it and counts the runs that were made and those that were there.
+/// Runs the benchmark. Returns the JSON report, the number of executed runs and the number of runs loaded from disk.
 fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize, usize) {
     let (made, found) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let report = run_bench(bench, folder, &|progress| {
@@ -46,16 +48,16 @@ fn run(bench: &ArrivalBench, folder: &Path) -> (Value, usize, usize) {
 }
 
 #[test]
-fn what_is_written_agrees_and_a_stopped_bench_goes_on() {
+fn outputs_agree_and_interrupted_benchmark_resumes() {
     let folder = tempfile::tempdir().unwrap();
     let (bench, folder) = (small(), folder.path());
     let (first, made, found) = run(&bench, folder);
-    // Two seeds of two scenarios of four strategies, one more wanted p in the mixed one, the cascades.
+    // Per seed: 2 scenarios × 4 strategies, one extra probability in the mixed scenario, and the cascades.
     assert_eq!((made, found), (2 * (8 + 1 + 1), 0));
     the_counts_add_up(&first, folder);
     the_picture_has_everything(folder);
 
-    // Killed in the middle of one run, whose file was half written: that one is run again, and nothing else.
+    // Simulate an interruption with one truncated and one missing file. Only those two runs are repeated.
     let runs = folder.join("runs");
     std::fs::write(runs.join("mixed-2-hold.json"), "{\"made_with\":").unwrap();
     std::fs::remove_file(runs.join("cascades-1.json")).unwrap();
@@ -63,7 +65,7 @@ fn what_is_written_agrees_and_a_stopped_bench_goes_on() {
     assert_eq!((made, found), (2, 18));
     assert_eq!(again, first);
 
-    // Runs of another size are not taken for runs of this one.
+    // Saved runs with a different mesh size are not reused.
     let smaller = ArrivalBench {
         base: SimConfig { agents: 120, waves: 1, ..bench.base },
         scenarios: vec![Scenario::Mixed],
@@ -136,9 +138,9 @@ fn the_picture_has_everything(folder: &Path) {
         for strategy in ["First draft", "Learned throw", "Hold", "Hold + standby"] {
             assert!(words.contains(strategy), "{strategy} is not in {name}");
         }
-        assert!(words.contains("300 agents × 3 waves") && words.contains("seeds 1 to 2"), "{words}");
+        assert!(words.contains("300 agents × 3 events") && words.contains("seeds 1 to 2"), "{words}");
         let areas = document.descendants().filter(|node| node.has_tag_name("path"));
-        // Four rows and the enlarged one; the band and the diagonal of the calibration.
+        // Four rows, the detail panel, and the calibration panel's band and diagonal.
         assert_eq!(areas.count(), 4 + 1 + 2);
         assert!(text.contains("prefers-color-scheme: dark"));
         assert!(!text.contains("NaN") && !text.contains("inf"), "{text}");
@@ -148,7 +150,7 @@ fn the_picture_has_everything(folder: &Path) {
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_is_named() {
+fn error_names_unwritable_directory() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("file");
     std::fs::write(&file, "").unwrap();

@@ -1,14 +1,16 @@
-//! The replicated log by itself, as `bench ledger` sets it beside etcd: figures of a log that forgets would mean nothing.
+//! Durability test of the replicated log that `bench ledger` compares with etcd. The comparison is fair only if the log
+//! loses no writes.
 
 use std::time::Duration;
 
 use mesh30k_bench::ledger::cluster::{Cluster, Side};
 use mesh30k_bench::ledger::http::Http;
 
-/// The value is in no log: a leader says so while a slow disk keeps the answers of its followers back.
+/// HTTP status for a put that was not logged. A leader also returns it while a slow disk delays its followers'
+/// responses.
 const NOT_LEADER: u16 = 421;
 
-/// Puts a value at the leader and gives its revision: how many were put before it and with it.
+/// Puts a value through the leader and returns its revision, which is the total number of puts so far.
 async fn put(log: &Cluster) -> u64 {
     for _ in 0..200 {
         let mut http = Http::connect(log.clients()[log.leader().await.unwrap()]).await.unwrap();
@@ -24,7 +26,7 @@ async fn put(log: &Cluster) -> u64 {
 }
 
 #[test]
-fn kill_of_a_bare_logs_leader_loses_no_acknowledged_value() {
+fn kill_of_log_leader_loses_no_acknowledged_write() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let home = tempfile::tempdir().unwrap();
@@ -40,7 +42,7 @@ fn kill_of_a_bare_logs_leader_loses_no_acknowledged_value() {
         assert_eq!(put(&log).await, 101);
         log.restart(first).await.unwrap();
         log.kill(second).unwrap();
-        // The third member alone is no majority: the one that came back has caught up.
+        // The third member alone is not a majority, so this succeeds only if the restarted member has caught up.
         assert_eq!(put(&log).await, 102);
     });
 }

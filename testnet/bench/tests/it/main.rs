@@ -1,4 +1,4 @@
-//! What a measurement rests on.
+//! Integration tests of the benchmark code.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod arrival;

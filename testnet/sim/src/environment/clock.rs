@@ -1,12 +1,12 @@
-//! An agent's clock: offset and rate of the core's virtual clock, a slow wander with the temperature, and steps.
+//! Agent clock model: the offset and skew of a `VirtualClock`, plus slow thermal wander and clock steps.
 
-use mesh30k_core::hosted::VirtualClock;
-use mesh30k_core::time::LocalTimeUs;
+use mesh30k_emulator::VirtualClock;
+use mesh30k_types::time::LocalTimeUs;
 
 use super::clock_step::{Steps, steps_until};
 use super::draw::{Draws, Label};
 
-/// Largest wander and its periods.
+/// Maximum amplitude of the wander.
 const WANDER_US: f64 = 250.0;
 const SHORTEST_PERIOD_US: f64 = 1_200e6;
 
@@ -37,14 +37,14 @@ impl AgentClock {
         self.clock.read(at_us).plus_us(self.shift_us(at_us))
     }
 
-    /// First instant at which it shows `local`, to a microsecond or two: what shifts it is looked up where the plain clock
-    /// would show it.
+    /// Returns the true time at which the clock first reads `local`. The result may be off by 1 or 2 us, because wander
+    /// and steps are evaluated at an approximate time.
     pub(crate) fn true_time_of(&self, local: LocalTimeUs) -> i64 {
         let rough_us = self.clock.true_time_of(local);
         self.clock.true_time_of(local.minus_us(self.shift_us(rough_us)))
     }
 
-    /// Steps since the agent started, until `at_us`.
+    /// Returns the clock steps between the agent's start and `at_us`.
     pub(crate) fn steps(&self, at_us: i64) -> Steps {
         if self.has_steps { steps_until(self.draws, self.start_us, at_us) } else { Steps::default() }
     }

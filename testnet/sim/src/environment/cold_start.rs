@@ -1,10 +1,10 @@
-//! Cold starts: a function's instance is gone and must be started first.
+//! Cold starts: a serverless function has no running instance and must start one first.
 
 use mesh30k_ledger::types::AgentClass;
 
 use super::draw::{Draws, Label};
 
-/// Share of works that find no instance (agents are called every half minute, so most stay warm).
+/// Returns the probability of a cold start. It is low because agents are invoked about every 30 s.
 const fn share(class: AgentClass) -> f64 {
     match class {
         AgentClass::A => 0.001,
@@ -13,7 +13,8 @@ const fn share(class: AgentClass) -> f64 {
     }
 }
 
-/// What the `turn`-th work takes more, if it is cold: log-normal, median 60 ms for edge functions and 400 ms else.
+/// Returns the extra delay of invocation number `turn`, or `None` for a warm start. The delay is log-normal, with a
+/// median of 60 ms for edge functions and 400 ms otherwise.
 pub(crate) fn start_us(draws: Draws, class: AgentClass, turn: u64) -> Option<f64> {
     let median_us: f64 = if class == AgentClass::A { 60_000.0 } else { 400_000.0 };
     let cold = draws.happens(Label::ColdStart, turn << 1, share(class));

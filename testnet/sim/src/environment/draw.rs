@@ -1,8 +1,10 @@
-//! Draws by counter: a figure depends on seed, owner, label and turn alone, so that one more agent changes nobody else's.
+//! Counter-based random numbers. Each value depends only on the seed, owner, label and counter, so adding an agent does
+//! not affect the others.
 
-use mesh30k_core::hosted::{noise, normal, unit};
+use mesh30k_arrival_core::hosted::noise;
+use mesh30k_emulator::{normal, unit};
 
-/// What is drawn; each source of delay has its own labels.
+/// Identifies a random stream. Each source of delay has its own labels.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
 pub(crate) enum Label {
@@ -28,7 +30,7 @@ pub(crate) enum Label {
     Schedule,
 }
 
-/// All draws of one owner (an agent, a lead, a tree link).
+/// The random streams of one owner: an agent, a cluster lead or a tree link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Draws {
     seed: u64,
@@ -44,12 +46,12 @@ impl Draws {
         noise(self.seed, self.owner, 0x51A0_0000 | label as u64, turn)
     }
 
-    /// Uniform in [0, 1).
+    /// Returns a uniform sample in [0, 1).
     pub(crate) fn unit(self, label: Label, turn: u64) -> f64 {
         unit(self.bits(label, turn))
     }
 
-    /// About standard normal, never beyond 3.5.
+    /// Returns an approximately standard normal sample, bounded by ±3.5.
     pub(crate) fn normal(self, label: Label, turn: u64) -> f64 {
         normal(self.bits(label, turn))
     }
@@ -58,13 +60,13 @@ impl Draws {
         -mean * (1.0 - self.unit(label, turn)).ln()
     }
 
-    /// Whether something of this probability happens.
+    /// Returns true with the given probability.
     pub(crate) fn happens(self, label: Label, turn: u64, probability: f64) -> bool {
         self.unit(label, turn) < probability
     }
 }
 
-/// Number of the window of this length in which an instant lies.
+/// Divides time into windows of `length_us` and returns the index of the one that contains `at_us`.
 pub(crate) fn window(at_us: i64, length_us: i64) -> u64 {
     at_us.div_euclid(length_us).unsigned_abs()
 }

@@ -1,14 +1,14 @@
-//! Lost packets: the stream under a message sends again after its retransmission timeout, which doubles.
+//! Packet loss: the transport retransmits after a timeout that doubles with each loss.
 
 use mesh30k_ledger::types::AgentClass;
 
 use super::draw::{Draws, Label};
 
-/// Least timeout (RFC 6298 as Linux has it) and how often a stream tries.
+/// Minimum retransmission timeout (RFC 6298). The value is the one that Linux uses.
 const MIN_RTO_US: f64 = 200_000.0;
 const TRIES: u32 = 5;
 
-/// Share of packets of a class that are lost.
+/// Returns the packet loss rate of an agent class.
 pub(crate) const fn share(class: AgentClass) -> f64 {
     match class {
         AgentClass::A | AgentClass::B | AgentClass::C | AgentClass::D => 0.001,
@@ -16,14 +16,14 @@ pub(crate) const fn share(class: AgentClass) -> f64 {
     }
 }
 
-/// What the `turn`-th message waits until a packet of it comes through; none when nothing was lost.
+/// Returns the retransmission delay of message number `turn`, or `None` if no packet was lost.
 pub(crate) fn resend_us(draws: Draws, label: Label, share: f64, turn: u64, rtt_us: f64) -> Option<f64> {
-    let dice = draws.unit(label, turn);
-    if dice >= share {
+    let sample = draws.unit(label, turn);
+    if sample >= share {
         return None;
     }
     let rto_us = MIN_RTO_US.max(rtt_us * 1.5);
-    // n losses in a row have probability share^n.
-    let losses = (1..TRIES).take_while(|n| dice < share.powi(*n as i32)).count() as i32;
+    // The probability of n consecutive losses is share^n.
+    let losses = (1..TRIES).take_while(|n| sample < share.powi(*n as i32)).count() as i32;
     Some(rto_us * (2.0_f64.powi(losses) - 1.0))
 }

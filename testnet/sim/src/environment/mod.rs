@@ -1,11 +1,15 @@
-//! What surrounds the agents and nodes of a simulated mesh: each source of delay or fault is a file of its own, pure and
-//! drawn by counter. Shapes follow measurements named there; levels are assumptions.
+//! Delay and fault models for the agents and nodes of a simulated mesh.
+//!
+//! Each source of delay or failure has its own module. Models are pure functions of counter-based random numbers, so
+//! every strategy sees the same conditions. The distributions follow the measurements cited in each module; the rates
+//! and magnitudes are assumptions.
 
 mod clock;
 mod clock_step;
 mod cold_start;
 pub(crate) mod death;
 pub(crate) mod draw;
+mod fault;
 pub(crate) mod lead_stall;
 mod loss;
 pub(crate) mod node_clock;
@@ -16,49 +20,47 @@ mod slowdown;
 mod spike;
 mod timer;
 pub(crate) mod tree_link;
-mod trouble;
 
 use std::sync::Arc;
 
-use mesh30k_core::clock::HostClock;
-use mesh30k_core::hosted::{
-    AgentEnvironment, Environment, HostClockModel, HostedAgent, ProcessingModel, Replay, ReplayedLink,
-};
-use mesh30k_core::time::LocalTimeUs;
+use mesh30k_arrival_core::clock::HostClock;
+use mesh30k_arrival_core::hosted::{AgentEnvironment, Environment, HostedAgent};
+use mesh30k_emulator::{HostClockModel, ProcessingModel, Replay, ReplayedLink};
 use mesh30k_ledger::types::AgentClass;
+use mesh30k_types::time::LocalTimeUs;
 
 use self::clock::AgentClock;
 use self::draw::{Draws, Label};
+pub(crate) use self::fault::{Fault, FaultLog};
 use self::path::Path;
 use self::queue::Queue;
-pub(crate) use self::trouble::{Trouble, Troubles};
 
-/// Which faults there are around the agents.
+/// The faults that affect agents.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgentFaults {
-    /// Share of agents dead at any time.
+    /// Fraction of agents that are dead at any time.
     pub(crate) dead_share: f64,
-    /// Whether clocks are set now and then.
+    /// Whether clocks occasionally step.
     pub(crate) clock_steps: bool,
-    /// Cold starts, pauses.
+    /// Whether cold starts and pauses occur.
     pub(crate) hiccups: bool,
-    /// When half of the agents become slower.
+    /// Time at which half of the agents slow down.
     pub(crate) slow_from_us: Option<i64>,
-    /// Whether events need work.
+    /// Whether events require work.
     pub(crate) work: bool,
 }
 
-/// Gives each agent its environment.
+/// Creates the environment of each agent.
 #[derive(Clone, Debug)]
 pub(crate) struct SimEnvironment {
     pub(crate) seed: u64,
-    /// Replayed last hops; none for the model's own.
+    /// Measured last-hop delays; `None` uses the synthetic model.
     pub(crate) replay: Option<Arc<Replay>>,
     pub(crate) faults: AgentFaults,
 }
 
 #[derive(Clone, Debug)]
-enum Way {
+enum LastHop {
     Model(Path, Queue),
     Replayed(ReplayedLink),
 }
@@ -69,27 +71,27 @@ pub(crate) struct SimAgentEnvironment {
     draws: Draws,
     class: AgentClass,
     faults: AgentFaults,
-    way: Way,
+    way: LastHop,
     clock: AgentClock,
     service: HostClockModel,
     work: ProcessingModel,
     messages: u64,
     works: u64,
     timers: u64,
-    troubles: Troubles,
+    fault_log: FaultLog,
 }
 
 impl Environment for SimEnvironment {
-    type Around = SimAgentEnvironment;
+    type AgentEnv = SimAgentEnvironment;
 
-    fn around(&self, now_us: i64, agent: &HostedAgent) -> SimAgentEnvironment {
+    fn agent_env(&self, now_us: i64, agent: &HostedAgent) -> SimAgentEnvironment {
         let id = agent.agent.0;
         let draws = Draws::new(self.seed, id);
         let way = match &self.replay {
-            Some(replay) => Way::Replayed(ReplayedLink::seeded(replay, self.seed, id, agent.class)),
+            Some(replay) => LastHop::Replayed(ReplayedLink::seeded(replay, self.seed, id, agent.class)),
             None => {
                 let path = Path::new(draws, agent.class);
-                Way::Model(path, Queue::new(draws, agent.class, path.floor_us()))
+                LastHop::Model(path, Queue::new(draws, agent.class, path.floor_us()))
             }
         };
         SimAgentEnvironment {
@@ -103,7 +105,7 @@ impl Environment for SimEnvironment {
             messages: 0,
             works: 0,
             timers: 0,
-            troubles: Troubles::default(),
+            fault_log: FaultLog::default(),
         }
     }
 }
@@ -113,12 +115,12 @@ impl SimAgentEnvironment {
         death::is_dead(self.draws, self.faults.dead_share, at_us)
     }
 
-    /// The gravest thing that happened to it in a span of time.
-    pub(crate) fn trouble(&self, from_us: i64, to_us: i64) -> Option<Trouble> {
-        self.troubles.gravest(from_us, to_us)
+    /// Returns the most severe fault that affected the agent in a time range.
+    pub(crate) fn fault(&self, from_us: i64, to_us: i64) -> Option<Fault> {
+        self.fault_log.most_severe(from_us, to_us)
     }
 
-    /// When its clock was last set.
+    /// Returns the time of the clock's latest step.
     pub(crate) fn last_step_us(&self, at_us: i64) -> Option<i64> {
         self.clock.steps(at_us).last_us
     }
@@ -126,22 +128,22 @@ impl SimAgentEnvironment {
     fn way_us(&mut self, at_us: i64, forward: bool) -> i64 {
         self.messages += 1;
         let (path, queue) = match &self.way {
-            Way::Replayed(link) => return if forward { link.forward_us(at_us) } else { link.return_us(at_us) },
-            Way::Model(path, queue) => (path, queue),
+            LastHop::Replayed(link) => return if forward { link.forward_us(at_us) } else { link.return_us(at_us) },
+            LastHop::Model(path, queue) => (path, queue),
         };
         let (out_us, back_us) = path.ways_us(at_us);
         let floor_us = if forward { out_us } else { back_us };
         let mut delay_us = floor_us + queue.delay_us(at_us, self.messages, forward);
         if queue.is_congested(at_us) {
-            self.troubles.note(Trouble::Congestion, at_us);
+            self.fault_log.note(Fault::Congestion, at_us);
         }
         if let Some(spike_us) = spike::spike_us(self.draws, self.class, self.messages) {
-            self.troubles.note(Trouble::Spike, at_us);
+            self.fault_log.note(Fault::Spike, at_us);
             delay_us += spike_us;
         }
         let share = loss::share(self.class);
         if let Some(resend_us) = loss::resend_us(self.draws, Label::Loss, share, self.messages, out_us + back_us) {
-            self.troubles.note(Trouble::Loss, at_us);
+            self.fault_log.note(Fault::Loss, at_us);
             delay_us += resend_us;
         }
         delay_us as i64
@@ -160,7 +162,7 @@ impl AgentEnvironment for SimAgentEnvironment {
         }
         let rest_us = pause::rest_us(self.draws, arrives_us);
         if rest_us > 0 {
-            self.troubles.note(Trouble::Pause, at_us);
+            self.fault_log.note(Fault::Pause, at_us);
         }
         Some(delay_us + rest_us)
     }
@@ -178,19 +180,19 @@ impl AgentEnvironment for SimAgentEnvironment {
         let slower = slowdown::factor(self.draws, self.faults.slow_from_us, at_us);
         let usual_us = self.work.draw_us(self.works, kappa);
         if usual_us as f64 > 2.0 * kappa * self.work.median_us() {
-            self.troubles.note(Trouble::SlowWork, at_us);
+            self.fault_log.note(Fault::SlowWork, at_us);
         }
         let mut work_us = (usual_us as f64 * slower) as i64;
         if !self.faults.hiccups {
             return Some(work_us);
         }
         if let Some(start_us) = cold_start::start_us(self.draws, self.class, self.works) {
-            self.troubles.note(Trouble::ColdStart, at_us);
+            self.fault_log.note(Fault::ColdStart, at_us);
             work_us += start_us as i64;
         }
         let paused_us = pause::during_us(self.draws, at_us, work_us);
         if paused_us > 0 {
-            self.troubles.note(Trouble::Pause, at_us);
+            self.fault_log.note(Fault::Pause, at_us);
         }
         (!self.is_dead(at_us + work_us)).then_some(work_us + paused_us)
     }
@@ -203,7 +205,7 @@ impl AgentEnvironment for SimAgentEnvironment {
         }
         let rest_us = pause::rest_us(self.draws, at_us + late_us);
         if rest_us > 0 {
-            self.troubles.note(Trouble::Pause, at_us);
+            self.fault_log.note(Fault::Pause, at_us);
         }
         late_us + rest_us
     }

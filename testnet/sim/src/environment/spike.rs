@@ -1,4 +1,4 @@
-//! Rare long delays of single messages: Pareto above 10 ms.
+//! Latency spikes: rare delays of single messages, Pareto-distributed above 10 ms.
 
 use mesh30k_ledger::types::AgentClass;
 
@@ -8,7 +8,7 @@ const SMALLEST_US: f64 = 10_000.0;
 const LARGEST_US: f64 = 3_000_000.0;
 const ALPHA: f64 = 1.3;
 
-/// Share of messages of a class that meet one.
+/// Returns the probability of a spike per message for an agent class.
 const fn share(class: AgentClass) -> f64 {
     match class {
         AgentClass::A | AgentClass::B | AgentClass::C | AgentClass::D => 0.002,
@@ -16,10 +16,10 @@ const fn share(class: AgentClass) -> f64 {
     }
 }
 
-/// What the `turn`-th message waits more, if it meets one.
+/// Returns the extra delay of message number `turn`, or `None` if there is no spike.
 pub(crate) fn spike_us(draws: Draws, class: AgentClass, turn: u64) -> Option<f64> {
-    let dice = draws.unit(Label::Spike, turn);
+    let sample = draws.unit(Label::Spike, turn);
     let share = share(class);
-    // Below the share the dice are uniform again.
-    (dice < share).then(|| (SMALLEST_US * (1.0 - dice / share).powf(-1.0 / ALPHA)).min(LARGEST_US))
+    // Reuse the sample to draw the size of the spike. After division by `share`, it is uniform in [0, 1).
+    (sample < share).then(|| (SMALLEST_US * (1.0 - sample / share).powf(-1.0 / ALPHA)).min(LARGEST_US))
 }

@@ -1,9 +1,10 @@
-//! Ways between nodes of the tree: wide-area floors, exponential queues, lost packets; streams keep their order.
+//! Links between nodes of the tree: wide-area base latency, exponential queueing and packet loss, with in-order
+//! delivery.
 
 use super::draw::{Draws, Label};
 use super::loss;
 
-/// Share of lost packets between data centres.
+/// Packet loss rate between data centres.
 const LOSS: f64 = 0.000_5;
 
 /// One direction of one link.
@@ -16,13 +17,13 @@ pub(crate) struct TreeLink {
 }
 
 impl TreeLink {
-    /// A way with this median floor, log-normal.
+    /// Creates a link whose base latency is log-normal with the given median.
     pub(crate) fn new(draws: Draws, median_us: f64) -> Self {
         let floor_us: f64 = median_us * (0.5 * draws.normal(Label::TreeLink, 0)).exp();
         Self { draws, floor_us, last_us: i64::MIN, turn: 0 }
     }
 
-    /// When a message sent at `now_us` arrives.
+    /// Returns the arrival time of a message sent at `now_us`.
     pub(crate) fn arrival_us(&mut self, now_us: i64) -> i64 {
         self.turn += 1;
         let queue_us = self.draws.exponential(Label::TreeMessage, self.turn << 1, 200.0 + 0.02 * self.floor_us);
@@ -32,7 +33,7 @@ impl TreeLink {
         self.last_us
     }
 
-    /// Its floor, microseconds.
+    /// Returns the base latency, in microseconds.
     pub(crate) fn floor_us(&self) -> f64 {
         self.floor_us
     }

@@ -1,23 +1,25 @@
-//! No ack is lost at a living parent: what was handed to a lead in time is in its last summary, and what a parent was told
-//! by its children is in its own.
+//! Invariant: a live cluster lead, coordinator or orchestrator loses no acknowledgement.
+//!
+//! A cluster lead's last summary must include every answer that arrived in time. The summary of a coordinator or the
+//! orchestrator must include every result from its children.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_core::event::{AggregatedAck, EventId};
+use mesh30k_arrival_core::event::{AggregatedAck, EventId};
 use mesh30k_ledger::types::{AgentId, Scope};
 
 use super::{Fact, Invariant};
 
-/// Answers after this may come too late for the last correction of a lead.
+/// Deadline for answers, measured from the target time. The cluster lead's last summary may omit later answers.
 const IN_TIME_US: i64 = 3_000_000;
 
 #[derive(Default)]
 struct Known {
-    /// Agents whose answer each lead has in time.
+    /// Maps each cluster lead to the agents whose answers arrived in time.
     answered: BTreeMap<Scope, BTreeSet<AgentId>>,
-    /// Results in each lead's last summary.
-    told: BTreeMap<Scope, u32>,
-    /// By parent, results in the last summary of each child.
+    /// Maps each cluster lead to the number of results in its latest summary.
+    reported: BTreeMap<Scope, u32>,
+    /// Maps each parent and child to the number of results in the child's latest summary.
     below: BTreeMap<Scope, BTreeMap<Scope, u32>>,
 }
 
@@ -28,7 +30,7 @@ pub(super) struct Acks {
 
 impl Invariant for Acks {
     fn name(&self) -> &'static str {
-        "no ack lost at a living parent"
+        "no ack lost at a live parent"
     }
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
@@ -38,9 +40,9 @@ impl Invariant for Acks {
             }
             Fact::Delivered { parent, fold } => {
                 let below = self.events.entry(fold.event).or_default().below.entry(parent).or_default();
-                // Who takes over from a dead child may know less than it had told.
-                let told = below.entry(fold.from).or_default();
-                *told = results(fold).max(*told);
+                // Keep the maximum, because a node's replacement after a crash may report fewer results.
+                let reported = below.entry(fold.from).or_default();
+                *reported = results(fold).max(*reported);
             }
             Fact::Died { at } => {
                 self.events.values_mut().for_each(|known| {
@@ -58,21 +60,22 @@ impl Invariant for Acks {
 impl Acks {
     fn check_fold(&mut self, fold: &AggregatedAck) -> Option<String> {
         let known = self.events.entry(fold.event).or_default();
-        let told = results(fold);
+        let reported = results(fold);
         if matches!(fold.from, Scope::Cluster(_)) {
-            known.told.insert(fold.from, told);
+            known.reported.insert(fold.from, reported);
             return None;
         }
         let heard: u32 = known.below.get(&fold.from).map_or(0, |children| children.values().sum());
-        (told != heard).then(|| format!("{:?} tells of {told} results and was told of {heard}", fold.from))
+        (reported != heard).then(|| format!("{:?} reports {reported} results but received {heard}", fold.from))
     }
 }
 
 fn lost(event: EventId, known: &Known) -> Option<String> {
     known.answered.iter().find_map(|(lead, agents)| {
-        let told = known.told.get(lead).copied().unwrap_or(0);
+        let reported = known.reported.get(lead).copied().unwrap_or(0);
         let answered = agents.len() as u32;
-        (told < answered).then(|| format!("{lead:?} had {answered} answers of {event} and told of {told}"))
+        (reported < answered)
+            .then(|| format!("{lead:?} received {answered} answers for {event} but reported {reported}"))
     })
 }
 

@@ -1,23 +1,26 @@
-//! Standbys stay within their budget: each event adds a lead's share, what is not used is saved for at most four events.
+//! Invariant: the number of standbys stays within the hedge budget.
+//!
+//! The budget is a token bucket per cluster lead. Each event adds tokens, and the bucket holds at most the tokens of
+//! four events.
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::EventId;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::Scope;
 
 use super::{Fact, Invariant};
 
-/// Events whose share may be saved up.
+/// Bucket capacity, as a multiple of the tokens that one event adds.
 const SAVED_EVENTS: u64 = 4;
 const PPM: u64 = 1_000_000;
 
-/// One lead's account, in millionths of a standby.
+/// One cluster lead's budget, in millionths of a standby.
 #[derive(Default)]
 struct Account {
     earned: u64,
     most: u64,
     spent: u64,
-    /// Standbys of each open event.
+    /// Maps each open event to the budget spent on its standbys.
     events: BTreeMap<EventId, u64>,
 }
 
@@ -34,7 +37,7 @@ impl Budget {
 
 impl Invariant for Budget {
     fn name(&self) -> &'static str {
-        "hedge budget kept"
+        "hedge budget not exceeded"
     }
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
@@ -44,7 +47,8 @@ impl Invariant for Budget {
                     let account = self.leads.entry(*lead).or_default();
                     let share = u64::from(*agents) * self.ppm;
                     account.earned += share;
-                    // A share below one standby still allows one now and then.
+                    // Round a non-zero capacity up to one standby, so that a small cluster can still hedge
+                    // occasionally.
                     let most = if share == 0 { 0 } else { (share * SAVED_EVENTS).max(PPM) };
                     account.most = account.most.max(most);
                 }
@@ -58,7 +62,7 @@ impl Invariant for Budget {
                 let over = *of_event > account.most || account.spent > account.earned + account.most;
                 over.then(|| {
                     let (now, all) = (*of_event / PPM, account.spent / PPM);
-                    format!("{lead:?} sent {now} standbys in {event}, {all} in all")
+                    format!("{lead:?} sent {now} standbys for {event}, {all} in total")
                 })
             }
             Fact::Closed { event, .. } => {

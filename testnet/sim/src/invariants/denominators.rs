@@ -1,21 +1,21 @@
-//! Denominators are complete: every summary counts everybody who was enrolled below it at dispatch, in some state.
+//! Invariant: a summary counts every agent in its subtree that was enrolled at dispatch.
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::EventId;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::Scope;
 
 use super::{Fact, Invariant};
 
 #[derive(Default)]
 pub(super) struct Denominators {
-    /// By event: agents below each parent, and what the orchestrator published.
+    /// Maps each event to the number of enrolled agents per subtree, and to the total in the orchestrator's summary.
     events: BTreeMap<EventId, (BTreeMap<Scope, u32>, Option<u32>)>,
 }
 
 impl Invariant for Denominators {
     fn name(&self) -> &'static str {
-        "denominators complete"
+        "summaries count all enrolled agents"
     }
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
@@ -34,15 +34,18 @@ impl Invariant for Denominators {
                 let states =
                     fold.tally.sum(|c| c.released) + fold.tally.sum(|c| c.conflict) + fold.tally.sum(|c| c.transit);
                 if states != enrolled {
-                    return Some(format!("{:?} counts {enrolled} enrolled and {states} states", fold.from));
+                    return Some(format!(
+                        "{:?} reports {enrolled} enrolled agents, but its states sum to {states}",
+                        fold.from
+                    ));
                 }
                 let meant = *below.get(&fold.from)?;
-                (enrolled < meant).then(|| format!("{:?} counts {enrolled} of {meant} enrolled", fold.from))
+                (enrolled < meant).then(|| format!("{:?} counts only {enrolled} of {meant} enrolled agents", fold.from))
             }
             Fact::Closed { event, enrolled } => match self.events.remove(&event)? {
-                (_, None) => Some(format!("no summary of {event}")),
+                (_, None) => Some(format!("no summary was published for {event}")),
                 (_, Some(counted)) if counted < enrolled => {
-                    Some(format!("{event} enrolled {enrolled} and its summary counts {counted}"))
+                    Some(format!("{event} enrolled {enrolled} agents, but its summary counts {counted}"))
                 }
                 _ => None,
             },

@@ -1,13 +1,14 @@
-//! No release before T minus the bound on what anybody could know of the agent's clock.
+//! Invariant: no agent releases before the target time by more than its clock error bound.
 
 use super::{Fact, Invariant};
 
-/// Rates differ by more than the bound assumes until they are fitted, and clocks wander: at most this in a few seconds.
+/// Extra tolerance for clock drift. The error bound can be too small until the clock's rate has been estimated. Over a
+/// few seconds, the excess is at most 500 us.
 const DRIFT_US: i64 = 500;
 
-pub(super) struct Early;
+pub(super) struct NoEarlyRelease;
 
-impl Invariant for Early {
+impl Invariant for NoEarlyRelease {
     fn name(&self) -> &'static str {
         "no release before T - bound"
     }
@@ -15,6 +16,6 @@ impl Invariant for Early {
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
         let Fact::Released { event, agent, error_us, bound_us: Some(bound_us), .. } = fact else { return None };
         (*error_us < -(bound_us + DRIFT_US))
-            .then(|| format!("agent {agent} released {} us before T of {event}, its bound is {bound_us} us", -error_us))
+            .then(|| format!("agent {agent} released {} us before T of {event}; the bound is {bound_us} us", -error_us))
     }
 }

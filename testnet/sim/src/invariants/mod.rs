@@ -1,5 +1,7 @@
-//! What must hold in every run, whatever goes wrong: one rule a file, each fed with facts and never with a machine's
-//! opinion of itself.
+//! Invariants that must hold in every run, regardless of faults.
+//!
+//! Each invariant has its own module. The checks use the simulator's own observations, never a state machine's internal
+//! state.
 
 mod acks;
 mod budget;
@@ -7,83 +9,83 @@ mod denominators;
 mod early;
 mod twice;
 
-use mesh30k_core::event::{AggregatedAck, EventId};
+use mesh30k_arrival_core::event::{AggregatedAck, EventId};
 use mesh30k_ledger::types::{AgentId, Scope};
 
-/// Something that happened, by the truth.
+/// A ground-truth observation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fact<'a> {
-    /// A parent was told an event that means so many agents below it; the children by their own counts.
+    /// A tree node received an event. `children` gives the number of enrolled agents in each subtree below it.
     Dispatched { event: EventId, at: Scope, children: &'a [(Scope, u32)], effects: bool },
-    /// An agent released in the slot of `slot`. `bound_us` is how wrong its clock may have been, as far as anybody could
-    /// know; none when it was not held to a clock.
+    /// An agent released a result. `slot` is the originally enrolled agent, which differs from `agent` for a standby.
+    /// `bound_us` is the agent's clock error bound, or `None` if the release was not timed by that clock.
     Released { event: EventId, agent: AgentId, slot: AgentId, error_us: i64, bound_us: Option<i64> },
-    /// The final answer of one agent was handed to its living lead, so long after T.
+    /// A live cluster lead received an agent's final answer. `after_us` is measured from the target time.
     Answered { event: EventId, lead: Scope, agent: AgentId, after_us: i64 },
-    /// A child's summary was handed to a living parent.
+    /// A summary reached a live coordinator or the orchestrator.
     Delivered { parent: Scope, fold: &'a AggregatedAck },
-    /// A machine died; what it knew is lost.
+    /// A state machine crashed and lost its state.
     Died { at: Scope },
-    /// A machine sent its summary, or the orchestrator published it.
+    /// A state machine sent its summary, or the orchestrator published the final one.
     Folded { fold: &'a AggregatedAck },
-    /// A standby was sent for a slot.
+    /// A cluster lead dispatched a standby.
     Hedged { event: EventId, lead: Scope },
-    /// Nothing more is expected of an event that enrolled so many.
+    /// An event with `enrolled` agents is finished, and no more messages are expected.
     Closed { event: EventId, enrolled: u32 },
 }
 
-/// One rule.
+/// A property that must hold throughout a run.
 pub(crate) trait Invariant {
-    /// Its name in reports.
+    /// Returns the name used in reports.
     fn name(&self) -> &'static str;
-    /// Takes in a fact; says what is wrong, if it breaks the rule.
+    /// Checks one fact and describes the violation, if there is one.
     fn see(&mut self, fact: &Fact<'_>) -> Option<String>;
 }
 
-/// Most breaches told in words.
-const TOLD_MAX: usize = 20;
+/// Maximum number of violations that are described individually.
+const REPORTED_MAX: usize = 20;
 
-/// All rules over one run.
-pub(crate) struct Watch {
+/// Checks all invariants over one run.
+pub(crate) struct InvariantChecker {
     rules: [Box<dyn Invariant>; 5],
-    breaches: Vec<String>,
+    violations: Vec<String>,
     count: u64,
 }
 
-impl std::fmt::Debug for Watch {
+impl std::fmt::Debug for InvariantChecker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Watch").field("count", &self.count).finish_non_exhaustive()
     }
 }
 
-impl Watch {
+impl InvariantChecker {
     pub(crate) fn new(hedge_budget_ppm: u64) -> Self {
         let rules: [Box<dyn Invariant>; 5] = [
-            Box::new(early::Early),
-            Box::new(twice::Twice::default()),
+            Box::new(early::NoEarlyRelease),
+            Box::new(twice::NoDuplicateRelease::default()),
             Box::new(acks::Acks::default()),
             Box::new(denominators::Denominators::default()),
             Box::new(budget::Budget::new(hedge_budget_ppm)),
         ];
-        Self { rules, breaches: Vec::new(), count: 0 }
+        Self { rules, violations: Vec::new(), count: 0 }
     }
 
     pub(crate) fn see(&mut self, fact: &Fact<'_>) {
         for rule in &mut self.rules {
             if let Some(what) = rule.see(fact) {
                 self.count += 1;
-                if self.breaches.len() < TOLD_MAX {
-                    self.breaches.push(format!("{}: {what}", rule.name()));
+                if self.violations.len() < REPORTED_MAX {
+                    self.violations.push(format!("{}: {what}", rule.name()));
                 }
             }
         }
     }
 
-    /// What did not hold, and how often in all.
-    pub(crate) fn verdict(mut self) -> Vec<String> {
-        if self.count > self.breaches.len() as u64 {
-            self.breaches.push(format!("{} breaches in all", self.count));
+    /// Returns the recorded violations, followed by the total count if some were omitted.
+    pub(crate) fn into_violations(mut self) -> Vec<String> {
+        if self.count > self.violations.len() as u64 {
+            self.violations.push(format!("{} invariant violations in total", self.count));
         }
-        self.breaches
+        self.violations
     }
 }

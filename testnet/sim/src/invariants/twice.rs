@@ -1,8 +1,9 @@
-//! No agent releases twice in one event, and of an event with effects no slot is released twice, by whomever.
+//! Invariant: no agent releases the same result twice. If an event has side effects, an agent and its standby never
+//! both release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_core::event::EventId;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::AgentId;
 
 use super::{Fact, Invariant};
@@ -10,18 +11,18 @@ use super::{Fact, Invariant};
 #[derive(Default)]
 struct Seen {
     effects: bool,
-    /// (slot, agent) of every release.
+    /// The `(slot, agent)` pair of every release.
     releases: BTreeSet<(AgentId, AgentId)>,
 }
 
 #[derive(Default)]
-pub(super) struct Twice {
+pub(super) struct NoDuplicateRelease {
     events: BTreeMap<EventId, Seen>,
 }
 
-impl Invariant for Twice {
+impl Invariant for NoDuplicateRelease {
     fn name(&self) -> &'static str {
-        "none released twice"
+        "no duplicate release"
     }
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
@@ -34,10 +35,12 @@ impl Invariant for Twice {
                 let seen = self.events.entry(event).or_default();
                 let others = (slot, AgentId(0))..=(slot, AgentId(u64::MAX));
                 if seen.effects && seen.releases.range(others).next().is_some() {
-                    return Some(format!("slot of agent {slot} in {event}, which has effects"));
+                    return Some(format!(
+                        "the work of agent {slot} was released twice in event {event}, which has side effects"
+                    ));
                 }
                 if !seen.releases.insert((slot, agent)) {
-                    return Some(format!("agent {agent} in {event}"));
+                    return Some(format!("agent {agent} released twice in event {event}"));
                 }
             }
             _ => {}

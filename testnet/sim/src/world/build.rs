@@ -1,35 +1,36 @@
-//! A mesh at its start.
+//! Builds the initial state of a simulated mesh.
 
 use std::sync::Arc;
 
-use mesh30k_core::event::{LeadMachine, ParentMachine};
-use mesh30k_core::hosted::{HostedAgent, HostedAgents, Replay};
+use mesh30k_arrival_core::event::{LeadMachine, ParentMachine};
+use mesh30k_arrival_core::hosted::{HostedAgent, HostedAgents};
+use mesh30k_emulator::Replay;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{ChainId, Hash, NodeId, Scope, SectorId};
 
-use super::machines::{Machine, Wakes};
+use super::machines::{Machine, WakeTimes};
 use super::members::Members;
 use super::trace::Trace;
 use super::{START_US, World};
-use crate::agenda::Agenda;
-use crate::cascade::CascadeWatch;
+use crate::cascade::CascadeRecorder;
 use crate::config::{Scenario, SimConfig, SimError};
 use crate::environment::draw::Draws;
 use crate::environment::tree_link::TreeLink;
 use crate::environment::{AgentFaults, SimEnvironment, death, lead_stall, node_clock};
-use crate::invariants::Watch;
+use crate::event_queue::EventQueue;
+use crate::invariants::InvariantChecker;
 use crate::layout::Layout;
-use crate::report::Gathered;
+use crate::report::RunStats;
 use crate::schedule::WavePlan;
-use crate::strategies::StrategyKind;
+use crate::strategy::StrategyKind;
 
-/// Median floors of one way: from the root to a region, and within it.
+/// Median one-way base latency from the orchestrator to a coordinator.
 const SECTOR_WAY_US: f64 = 35_000.0;
 const LEAD_WAY_US: f64 = 5_000.0;
-/// How long before the middle event the slow-down comes.
+/// Time from the start of the slowdown until the target time of the run's middle event.
 const SLOWER_BEFORE_US: i64 = 12_000_000;
 
-/// What surrounds the agents of a run.
+/// Builds the agents' delay and fault models for a run.
 pub(crate) fn environment(config: &SimConfig, plans: &[WavePlan]) -> Result<SimEnvironment, SimError> {
     let replayed = config.scenario == Scenario::Replayed;
     let replay = match &config.replay {
@@ -48,7 +49,7 @@ pub(crate) fn environment(config: &SimConfig, plans: &[WavePlan]) -> Result<SimE
     Ok(SimEnvironment { seed: config.seed, replay: replay.filter(|_| replayed), faults })
 }
 
-/// The way down to a coordinator or lead and the way back.
+/// Returns the downlink and uplink of a coordinator or cluster lead.
 pub(crate) fn links(seed: u64, machine: Machine) -> (TreeLink, TreeLink) {
     let median_us = if matches!(machine, Machine::Coordinator(_)) { SECTOR_WAY_US } else { LEAD_WAY_US };
     let way = |direction: u64| TreeLink::new(Draws::new(seed, machine.owner() | direction << 56), median_us);
@@ -75,8 +76,8 @@ impl<'a> World<'a> {
             context: ChainContext { chain: ChainId::new("sim")?, genesis: Hash::ZERO },
             plans,
             now_us: START_US,
-            agenda: Agenda::new(),
-            wakes: Wakes::new(&layout),
+            event_queue: EventQueue::new(),
+            wakes: WakeTimes::new(&layout),
             sector_links: (0..layout.sectors).map(|s| links(config.seed, Machine::Coordinator(s))).collect(),
             lead_links: (0..layout.leads()).map(|l| links(config.seed, Machine::Lead(l))).collect(),
             sector_errors_us: (0..layout.sectors).map(|s| error(Machine::Coordinator(s))).collect(),
@@ -84,17 +85,17 @@ impl<'a> World<'a> {
             stall_share: (lead_stall::SHARE * config.fault_factor).min(0.9),
             orchestrator: ParentMachine::new(Scope::Global, params),
             coordinators: (0..layout.sectors).map(|s| ParentMachine::new(Scope::Sector(SectorId(s)), params)).collect(),
-            told: std::collections::BTreeMap::new(),
-            headless_until_us: std::collections::BTreeMap::new(),
+            backup_events: std::collections::BTreeMap::new(),
+            failover_until_us: std::collections::BTreeMap::new(),
             leads: (0..layout.leads()).map(|l| LeadMachine::new(layout.cluster(l), anchor, params)).collect(),
             hosts: (0..layout.hosts())
-                .map(|h| HostedAgents::within(NodeId(u64::from(h) + 1), environment.clone()))
+                .map(|h| HostedAgents::new(NodeId(u64::from(h) + 1), environment.clone()))
                 .collect(),
             members: Members::new(config, plans)?,
             waves: std::collections::BTreeMap::new(),
-            watch: Watch::new(kind.hedge_budget_ppm()),
-            gathered: Gathered::default(),
-            cascades: config.at_once.then(CascadeWatch::default),
+            watch: InvariantChecker::new(kind.hedge_budget_ppm()),
+            gathered: RunStats::default(),
+            cascades: config.at_once.then(CascadeRecorder::default),
             steps: 0,
             trace: Trace::new(),
         };
@@ -102,13 +103,13 @@ impl<'a> World<'a> {
         Ok(world)
     }
 
-    /// Everybody who is a member at the start takes its place.
+    /// Adds all initial members to their hosts and rosters.
     fn settle(&mut self) {
         for agent in self.members.present() {
             self.add_hosted(agent);
         }
         for lead in 0..self.layout.leads() {
-            self.tell_roster(lead);
+            self.send_roster(lead);
             self.plan_wake(Machine::Lead(lead));
         }
         self.plan_changes();

@@ -1,8 +1,8 @@
-//! Names of machines and when each is woken next.
+//! State machine ids and their wake-up times.
 
 use crate::layout::Layout;
 
-/// One machine of the mesh, by its position.
+/// Identifies a state machine by role and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Machine {
     Orchestrator,
@@ -12,7 +12,7 @@ pub(crate) enum Machine {
 }
 
 impl Machine {
-    /// Owner of this node's draws: far from every agent's.
+    /// Returns the id that selects this node's random streams. It is distinct from all agent ids.
     pub(crate) const fn owner(self) -> u64 {
         let (kind, index) = match self {
             Self::Orchestrator => (1_u64, 0),
@@ -26,16 +26,16 @@ impl Machine {
 
 const NEVER: i64 = i64::MAX;
 
-/// The one wake of each machine that counts; what the agenda holds besides is stale.
+/// The current wake-up time of each state machine. Any other wake-up in the event queue is stale.
 #[derive(Debug)]
-pub(crate) struct Wakes {
+pub(crate) struct WakeTimes {
     orchestrator: i64,
     coordinators: Vec<i64>,
     leads: Vec<i64>,
     hosts: Vec<i64>,
 }
 
-impl Wakes {
+impl WakeTimes {
     pub(crate) fn new(layout: &Layout) -> Self {
         let none = |count: u32| vec![NEVER; count as usize];
         Self {
@@ -55,7 +55,7 @@ impl Wakes {
         }
     }
 
-    /// Plans a wake; false when an earlier one, or this one, is planned already.
+    /// Schedules a wake-up. Returns false if one is already scheduled at or before that time.
     pub(crate) fn plan(&mut self, machine: Machine, at_us: i64) -> bool {
         let slot = self.slot(machine);
         let sooner = at_us < *slot;
@@ -65,13 +65,13 @@ impl Wakes {
         sooner
     }
 
-    /// Whether a wake that is due now is the planned one; if so it is used up.
-    pub(crate) fn rings(&mut self, machine: Machine, now_us: i64) -> bool {
+    /// Consumes the wake-up scheduled for `now_us`. Returns false if the wake-up is stale.
+    pub(crate) fn take_due(&mut self, machine: Machine, now_us: i64) -> bool {
         let slot = self.slot(machine);
-        let rings = *slot == now_us;
-        if rings {
+        let take_due = *slot == now_us;
+        if take_due {
             *slot = NEVER;
         }
-        rings
+        take_due
     }
 }

@@ -1,26 +1,27 @@
-//! Who is a member, and who the roster says is one: everybody in the model, by the trace of churn in the replay.
+//! Tracks which agents are present and which are listed on the roster. Membership follows the churn trace in the
+//! replayed scenario and is constant otherwise.
 
-use mesh30k_core::event::AgentLink;
+use mesh30k_arrival_core::event::AgentLink;
 
 use super::machines::Machine;
-use super::{Happening, START_US, World};
+use super::{START_US, SimEvent, World};
 use crate::churn::{Churn, NOTICE_US};
 use crate::config::{Scenario, SimConfig, SimError};
 use crate::layout::position;
 use crate::schedule::WavePlan;
 
-/// Something about one agent's membership.
+/// A change in one agent's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// It comes, and the roster knows at once, for it registered.
-    Comes(u32),
-    /// It goes without a word.
-    Goes(u32),
-    /// The roster drops it.
+    /// The agent joins. It registers, so the roster is updated immediately.
+    Joins(u32),
+    /// The agent leaves without notice.
+    Leaves(u32),
+    /// The roster drops the agent.
     Dropped(u32),
 }
 
-/// Members and the roster.
+/// Tracks which agents are present and which are on the roster.
 #[derive(Debug)]
 pub(crate) struct Members {
     sessions: Vec<(u32, i64, i64)>,
@@ -44,7 +45,7 @@ impl Members {
         Ok(members)
     }
 
-    /// Agents that are here now.
+    /// Returns the agents that are currently present.
     pub(crate) fn present(&self) -> Vec<u32> {
         (0..self.here.len() as u32).filter(|agent| self.is_here(*agent)).collect()
     }
@@ -58,62 +59,62 @@ impl Members {
     }
 }
 
-/// Whether the roster has an agent with these sessions at `at_us` since the start: it registered when it came and is
-/// dropped some time after it went.
+/// Returns whether an agent with these sessions is on the roster at `at_us`, measured from the start of the run. An
+/// agent is added when it joins and removed `NOTICE_US` after it leaves.
 pub(crate) fn rostered_at(sessions: &[(i64, i64)], at_us: i64) -> bool {
     sessions.iter().any(|(from, to)| *from <= at_us && at_us < to.saturating_add(NOTICE_US))
 }
 
 impl World<'_> {
-    /// Plans all joins and leaves of the run.
+    /// Schedules all joins and leaves of the run.
     pub(super) fn plan_changes(&mut self) {
         for (agent, from, to) in std::mem::take(&mut self.members.sessions) {
             if from > 0 {
-                self.agenda.push(START_US + from, Happening::Member(Change::Comes(agent)));
+                self.event_queue.push(START_US + from, SimEvent::Member(Change::Joins(agent)));
             }
             if to < i64::MAX - START_US - NOTICE_US {
-                self.agenda.push(START_US + to, Happening::Member(Change::Goes(agent)));
-                self.agenda.push(START_US + to + NOTICE_US, Happening::Member(Change::Dropped(agent)));
+                self.event_queue.push(START_US + to, SimEvent::Member(Change::Leaves(agent)));
+                self.event_queue.push(START_US + to + NOTICE_US, SimEvent::Member(Change::Dropped(agent)));
             }
         }
     }
 
     pub(super) fn member(&mut self, change: Change) {
         match change {
-            Change::Comes(agent) => {
+            Change::Joins(agent) => {
                 self.members.here[agent as usize] = true;
                 self.members.rostered[agent as usize] = true;
                 self.add_hosted(agent);
-                self.tell_roster(self.layout.lead_of(agent));
+                self.send_roster(self.layout.lead_of(agent));
             }
-            Change::Goes(agent) => {
+            Change::Leaves(agent) => {
                 self.members.here[agent as usize] = false;
                 self.hosts[self.layout.host_of(agent) as usize].remove(self.layout.link(agent).agent);
             }
-            // It may have come back before anybody noticed.
+            // The agent may have rejoined before its absence was detected.
             Change::Dropped(agent) if !self.members.is_here(agent) => {
                 self.members.rostered[agent as usize] = false;
-                self.tell_roster(self.layout.lead_of(agent));
+                self.send_roster(self.layout.lead_of(agent));
             }
             Change::Dropped(_) => {}
         }
     }
 
-    /// Tells a lead who its agents are.
-    pub(super) fn tell_roster(&mut self, lead: u32) {
+    /// Sends a cluster lead its current roster.
+    pub(super) fn send_roster(&mut self, lead: u32) {
         let links = self.roster(lead);
         let now = self.mesh_now(Machine::Lead(lead));
         self.leads[lead as usize].set_agents(now, &links);
         self.plan_wake(Machine::Lead(lead));
     }
 
-    /// Agents of a cluster by the roster.
+    /// Returns the agents on a cluster's roster.
     pub(super) fn roster(&self, lead: u32) -> Vec<AgentLink> {
         let agents = self.layout.agents_of(lead);
         agents.filter(|agent| self.members.is_rostered(*agent)).map(|agent| self.layout.link(agent)).collect()
     }
 
-    /// Whether the roster still has the agent of this id.
+    /// Returns whether the agent is still on the roster.
     pub(super) fn knows(&self, agent: mesh30k_ledger::types::AgentId) -> bool {
         self.members.is_rostered(position(agent))
     }

@@ -1,4 +1,4 @@
-//! The run: the mesh's own machines, messages between them, virtual time.
+//! The simulation loop: runs the production state machines and routes their messages in virtual time.
 
 mod build;
 mod machines;
@@ -9,43 +9,45 @@ mod waves;
 
 use std::collections::BTreeMap;
 
-use mesh30k_core::event::{DownMessage, Enrolment, EventId, HostReply, LeadMachine, ParentMachine, Prepare, UpMessage};
-use mesh30k_core::hosted::HostedAgents;
+use mesh30k_arrival_core::event::{
+    DownMessage, Enrolment, EventId, HostReply, LeadMachine, ParentMachine, Prepare, UpMessage,
+};
+use mesh30k_arrival_core::hosted::HostedAgents;
 use mesh30k_ledger::signing::ChainContext;
 
 pub(crate) use self::build::{environment, links};
 pub(crate) use self::machines::Machine;
-use self::machines::Wakes;
+use self::machines::WakeTimes;
 use self::members::Members;
 pub(crate) use self::members::rostered_at;
 use self::trace::Trace;
-use crate::agenda::Agenda;
-use crate::cascade::{CascadeReport, CascadeWatch};
+use crate::cascade::{CascadeRecorder, CascadeReport};
 use crate::config::{SimConfig, SimError};
 use crate::environment::SimEnvironment;
 use crate::environment::draw::Draws;
 use crate::environment::tree_link::TreeLink;
-use crate::invariants::Watch;
+use crate::event_queue::EventQueue;
+use crate::invariants::InvariantChecker;
 use crate::layout::Layout;
-use crate::report::{Gathered, StrategyReport};
+use crate::report::{RunStats, StrategyReport};
 use crate::schedule::{self, AHEAD_US, WavePlan};
-use crate::strategies::StrategyKind;
+use crate::strategy::StrategyKind;
 use crate::truth::WaveTruth;
 
-/// Virtual start: some day of 2026, microseconds since the Unix epoch.
+/// Virtual start time, a date in 2026, in microseconds since the Unix epoch.
 pub(crate) const START_US: i64 = 1_780_000_000_000_000;
-/// The operator's wish for a summary after T, and how long corrections count.
+/// Deadline for the summary, measured from the target time. Late answers are accepted for `TTL_MS`.
 const DEADLINE_US: i64 = 2_000_000;
 const TTL_MS: u32 = 6_000;
-/// From T until an event is counted: every correction is in by then.
+/// Delay from an event's target time until it is scored. All corrected summaries have arrived by then.
 const CLOSING_US: i64 = 8_000_000;
 
 #[derive(Clone, Debug)]
-enum Happening {
+enum SimEvent {
     Wake(Machine),
     Down(Machine, Box<DownMessage>),
     Up(Machine, UpMessage),
-    /// Waited out a stall of the lead.
+    /// A reply that was delayed because the cluster lead was stalled.
     ToLead(u32, HostReply),
     Dispatch(u32),
     Close(EventId),
@@ -53,7 +55,7 @@ enum Happening {
     Member(members::Change),
 }
 
-/// One mesh under one strategy.
+/// A simulated mesh that runs one strategy.
 pub(crate) struct World<'a> {
     config: &'a SimConfig,
     kind: StrategyKind,
@@ -62,9 +64,9 @@ pub(crate) struct World<'a> {
     context: ChainContext,
     plans: &'a [WavePlan],
     now_us: i64,
-    agenda: Agenda<Happening>,
-    wakes: Wakes,
-    /// Ways down to and up from each coordinator and each lead.
+    event_queue: EventQueue<SimEvent>,
+    wakes: WakeTimes,
+    /// Downlink and uplink of each coordinator and each cluster lead.
     sector_links: Vec<(TreeLink, TreeLink)>,
     lead_links: Vec<(TreeLink, TreeLink)>,
     sector_errors_us: Vec<i64>,
@@ -72,23 +74,24 @@ pub(crate) struct World<'a> {
     stall_share: f64,
     orchestrator: ParentMachine,
     coordinators: Vec<ParentMachine>,
-    /// Open events that each sector's backup coordinator was told of, where coordinators die.
-    told: BTreeMap<u32, Vec<(Prepare, Vec<Enrolment>)>>,
-    /// Until when a sector has no coordinator.
-    headless_until_us: BTreeMap<u32, i64>,
+    /// Maps each sector to the open events that its backup coordinator knows about. Used only when coordinators are
+    /// killed.
+    backup_events: BTreeMap<u32, Vec<(Prepare, Vec<Enrolment>)>>,
+    /// Maps each sector to the time at which its coordinator failover ends.
+    failover_until_us: BTreeMap<u32, i64>,
     leads: Vec<LeadMachine>,
     hosts: Vec<HostedAgents<SimEnvironment>>,
     members: Members,
     waves: BTreeMap<EventId, WaveTruth>,
-    watch: Watch,
-    gathered: Gathered,
-    /// Where events are cascades at once.
-    cascades: Option<CascadeWatch>,
+    watch: InvariantChecker,
+    gathered: RunStats,
+    /// Latency recorder; present only for immediate cascades.
+    cascades: Option<CascadeRecorder>,
     steps: u64,
     trace: Trace,
 }
 
-/// Runs one strategy over all events; `progress` hears of every event that was counted.
+/// Simulates one strategy on all events, calling `progress` after each event is scored.
 pub(crate) fn run(
     config: &SimConfig,
     kind: StrategyKind,
@@ -97,12 +100,12 @@ pub(crate) fn run(
     let plans = schedule::waves(config, START_US)?;
     let mut world = World::new(config, kind, &plans)?;
     let end_us = world.drive(progress);
-    let (steps, trace_hash, breaches) = (world.steps, world.trace.hex(), world.watch.verdict());
+    let (steps, trace_hash, violations) = (world.steps, world.trace.hex(), world.watch.into_violations());
     let report = world.gathered.report(world.target_p);
-    Ok(StrategyReport { steps, trace_hash, breaches, mesh_s: (end_us - START_US) / 1_000_000, ..report })
+    Ok(StrategyReport { steps, trace_hash, violations, mesh_s: (end_us - START_US) / 1_000_000, ..report })
 }
 
-/// As [`run`], for events that are sent at once.
+/// Like [`run`], but for immediate cascades.
 pub(crate) fn run_cascades(
     config: &SimConfig,
     kind: StrategyKind,
@@ -115,47 +118,47 @@ pub(crate) fn run_cascades(
 }
 
 impl World<'_> {
-    /// Runs to the end of the last event; returns when that was.
+    /// Runs until the last event is scored and returns the end time.
     fn drive(&mut self, progress: &(dyn Fn(StrategyKind, u32) + Sync)) -> i64 {
         let ahead_us =
             if self.config.at_once { 0 } else { self.config.lead_us.map_or(AHEAD_US, |us| us.clamp(0, AHEAD_US)) };
         for (index, plan) in self.plans.iter().enumerate() {
-            self.agenda.push(plan.target_us - ahead_us, Happening::Dispatch(index as u32));
+            self.event_queue.push(plan.target_us - ahead_us, SimEvent::Dispatch(index as u32));
         }
         let end_us = self.plans.last().map_or(START_US, |plan| plan.target_us) + CLOSING_US + 1;
-        let mut told = 0;
-        while let Some((at_us, happening)) = self.agenda.pop(end_us) {
+        let mut notified = 0;
+        while let Some((at_us, happening)) = self.event_queue.pop(end_us) {
             self.now_us = at_us;
             self.happen(happening);
             let counted = self.gathered.per_wave.len() as u32;
-            if counted > told {
-                told = counted;
-                progress(self.kind, told);
+            if counted > notified {
+                notified = counted;
+                progress(self.kind, notified);
             }
         }
         end_us
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn happen(&mut self, happening: SimEvent) {
         self.steps += 1;
         match happening {
-            Happening::Wake(machine) => {
-                if self.wakes.rings(machine, self.now_us) {
+            SimEvent::Wake(machine) => {
+                if self.wakes.take_due(machine, self.now_us) {
                     self.trace.wake(self.now_us, machine);
                     self.poll(machine);
                 }
             }
-            Happening::Down(machine, message) => self.on_down(machine, *message),
-            Happening::Up(machine, message) => self.on_up(machine, message),
-            Happening::ToLead(lead, reply) => self.reach_lead(lead, reply),
-            Happening::Dispatch(index) => self.dispatch(index),
-            Happening::Close(event) => self.close(event),
-            Happening::Kill(sector) => self.kill(sector),
-            Happening::Member(change) => self.member(change),
+            SimEvent::Down(machine, message) => self.on_down(machine, *message),
+            SimEvent::Up(machine, message) => self.on_up(machine, message),
+            SimEvent::ToLead(lead, reply) => self.reach_lead(lead, reply),
+            SimEvent::Dispatch(index) => self.dispatch(index),
+            SimEvent::Close(event) => self.close(event),
+            SimEvent::Kill(sector) => self.kill(sector),
+            SimEvent::Member(change) => self.member(change),
         }
     }
 
-    /// Draws of a node of the tree; agents have positive owners of their own.
+    /// Returns the random streams of a tree node. They are separate from those of the agents.
     fn node_draws(&self, machine: Machine) -> Draws {
         Draws::new(self.config.seed, machine.owner())
     }

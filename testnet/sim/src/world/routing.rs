@@ -1,21 +1,21 @@
-//! Messages between machines, and what each machine does with them.
+//! Routes messages between the state machines and executes their actions.
 
-use mesh30k_core::event::{
+use mesh30k_arrival_core::event::{
     AnswerBody, DownMessage, HostMessage, HostReply, LeadAction, ParentAction, ParentMachine, UpMessage,
 };
-use mesh30k_core::hosted::HostedAction;
-use mesh30k_core::time::MeshTimeUs;
+use mesh30k_arrival_core::hosted::HostedAction;
 use mesh30k_ledger::types::{Scope, SectorId};
+use mesh30k_types::time::MeshTimeUs;
 
 use super::machines::Machine;
-use super::{Happening, START_US, World};
-use crate::config::{Plant, Scenario};
+use super::{START_US, SimEvent, World};
+use crate::config::{InjectedBug, Scenario};
 use crate::environment::lead_stall;
 use crate::invariants::Fact;
 use crate::layout::position;
 
 impl World<'_> {
-    /// Mesh time as the machine's node has it.
+    /// Returns mesh time as seen by the state machine's node, including its clock error.
     pub(super) fn mesh_now(&self, machine: Machine) -> MeshTimeUs {
         MeshTimeUs(self.now_us + self.error_us(machine))
     }
@@ -28,7 +28,7 @@ impl World<'_> {
         }
     }
 
-    /// When the stall ends that a lead is in, if it is in one.
+    /// Returns the end of the stall if the cluster lead is stalled at `at_us`.
     pub(super) fn stalled_until_us(&self, lead: u32, at_us: i64) -> Option<i64> {
         let draws = self.node_draws(Machine::Lead(lead));
         let by_event =
@@ -41,7 +41,7 @@ impl World<'_> {
         match machine {
             Machine::Lead(lead) => {
                 if let Some(end_us) = self.stalled_until_us(lead, self.now_us) {
-                    return self.agenda.push(end_us, Happening::Down(machine, Box::new(message)));
+                    return self.event_queue.push(end_us, SimEvent::Down(machine, Box::new(message)));
                 }
                 let now = self.mesh_now(machine);
                 let target = &mut self.leads[lead as usize];
@@ -70,11 +70,11 @@ impl World<'_> {
                     children: &children,
                     effects: event.effects,
                 });
-                if self.config.plant == Some(Plant::ForgottenCluster) {
+                if self.config.injected_bug == Some(InjectedBug::ForgottenCluster) {
                     enrolments.pop();
                 }
                 if self.config.scenario == Scenario::CoordinatorKilled {
-                    self.told.entry(sector).or_default().push((prepare.clone(), enrolments.clone()));
+                    self.backup_events.entry(sector).or_default().push((prepare.clone(), enrolments.clone()));
                 }
                 self.coordinators[sector as usize].on_prepare(now, prepare, &enrolments)
             }
@@ -85,16 +85,16 @@ impl World<'_> {
 
     pub(super) fn on_up(&mut self, machine: Machine, message: UpMessage) {
         if let Machine::Coordinator(sector) = machine
-            && let Some(until_us) = self.headless_until_us.get(&sector).filter(|until| **until > self.now_us)
+            && let Some(until_us) = self.failover_until_us.get(&sector).filter(|until| **until > self.now_us)
         {
-            // Nobody answers: the stream is opened again once somebody does.
-            return self.agenda.push(*until_us, Happening::Up(machine, message));
+            // The sector has no coordinator. Deliver the message after failover, when the stream is reopened.
+            return self.event_queue.push(*until_us, SimEvent::Up(machine, message));
         }
         self.trace.message(self.now_us, machine, 2);
         let now = self.mesh_now(machine);
-        if let UpMessage::Aggregate(fold) = &message {
+        if let UpMessage::Aggregate(fold) | UpMessage::Progress(fold) = &message {
             self.watch.see(&Fact::Delivered { parent: self.scope_of(machine), fold });
-            if let Some(cascades) = &mut self.cascades {
+            if let (UpMessage::Aggregate(_), Some(cascades)) = (&message, &mut self.cascades) {
                 cascades.delivered(fold.from, self.now_us);
             }
         }
@@ -108,14 +108,15 @@ impl World<'_> {
                 Vec::new()
             }
             UpMessage::Aggregate(fold) => parent.on_aggregate(now, *fold),
+            UpMessage::Progress(fold) => parent.on_progress(now, *fold),
         };
         self.parent_actions(machine, actions);
     }
 
-    /// Answers reach their lead.
+    /// Delivers a host's answers to their cluster lead.
     pub(super) fn reach_lead(&mut self, lead: u32, reply: HostReply) {
         if let Some(end_us) = self.stalled_until_us(lead, self.now_us) {
-            return self.agenda.push(end_us, Happening::ToLead(lead, reply));
+            return self.event_queue.push(end_us, SimEvent::ToLead(lead, reply));
         }
         let machine = Machine::Lead(lead);
         let now = self.mesh_now(machine);
@@ -129,14 +130,14 @@ impl World<'_> {
                 continue;
             };
             has_results = true;
-            // A lead may refuse who left its roster.
+            // A cluster lead may reject answers from agents that have left its roster.
             let counts = self.knows(answer.agent) && self.knows(answer.slot);
             if let Some(wave) = self.waves.get(&event).filter(|_| counts) {
                 let after_us = now.0 - wave.plan.target_us;
                 self.watch.see(&Fact::Answered { event, lead: scope, agent: answer.slot, after_us });
             }
         }
-        if has_results && self.config.plant == Some(Plant::LostAck) && self.now_us % 4 == 0 {
+        if has_results && self.config.injected_bug == Some(InjectedBug::LostAck) && lead.is_multiple_of(4) {
             return;
         }
         let actions = self.leads[lead as usize].on_reply(now, &reply);
@@ -184,7 +185,7 @@ impl World<'_> {
     fn wake_at(&mut self, machine: Machine, at_us: i64) {
         let at_us = at_us.max(self.now_us);
         if self.wakes.plan(machine, at_us) {
-            self.agenda.push(at_us, Happening::Wake(machine));
+            self.event_queue.push(at_us, SimEvent::Wake(machine));
         }
     }
 
@@ -208,7 +209,7 @@ impl World<'_> {
             Scope::Global | Scope::Agent(_) => return,
         };
         if let Some((down, _)) = link {
-            self.agenda.push(down.arrival_us(self.now_us), Happening::Down(target, Box::new(message)));
+            self.event_queue.push(down.arrival_us(self.now_us), SimEvent::Down(target, Box::new(message)));
         }
     }
 
@@ -235,7 +236,7 @@ impl World<'_> {
             }
             (Machine::Orchestrator | Machine::Host(_), _) => return,
         };
-        self.agenda.push(link.arrival_us(self.now_us), Happening::Up(to.0, to.1));
+        self.event_queue.push(link.arrival_us(self.now_us), SimEvent::Up(to.0, to.1));
     }
 
     pub(super) fn lead_actions(&mut self, lead: u32, actions: Vec<LeadAction>) {
@@ -245,7 +246,7 @@ impl World<'_> {
                     if let HostMessage::Prepare(prepare) = &mut message {
                         self.note_prepares(lead, prepare);
                     }
-                    // An agent's way to its lead is in its environment; its host is at its end of it.
+                    // Deliver to the host without delay: the agent's environment already models the last hop.
                     let host = u32::try_from(host.0).unwrap_or(u32::MAX).saturating_sub(1);
                     if let Some(hosted) = self.hosts.get_mut(host as usize) {
                         hosted.on_message(self.now_us, &message);
@@ -280,19 +281,19 @@ impl World<'_> {
         }
     }
 
-    /// The coordinator of a sector dies, and its backup, which was told of the event, takes its place.
+    /// Kills a sector's coordinator and promotes its backup, which knows the open events.
     pub(super) fn kill(&mut self, sector: u32) {
-        /// Leases run out and the sector's group elects.
+        /// Time for leases to expire and the sector's Raft group to elect a leader.
         const FAILOVER_US: i64 = 1_000_000;
         let now = self.mesh_now(Machine::Coordinator(sector));
         let dead: &mut ParentMachine = &mut self.coordinators[sector as usize];
         let mut backup = ParentMachine::new(Scope::Sector(SectorId(sector)), dead.params());
-        for (prepare, enrolments) in self.told.get(&sector).into_iter().flatten() {
-            // What follows from it has been sent already.
+        for (prepare, enrolments) in self.backup_events.get(&sector).into_iter().flatten() {
+            // Discard the actions, because the old coordinator has already sent them.
             let _sent = backup.on_prepare(now, prepare, enrolments);
         }
         *dead = backup;
-        self.headless_until_us.insert(sector, self.now_us + FAILOVER_US);
+        self.failover_until_us.insert(sector, self.now_us + FAILOVER_US);
         self.watch.see(&Fact::Died { at: Scope::Sector(SectorId(sector)) });
         self.plan_wake(Machine::Coordinator(sector));
     }

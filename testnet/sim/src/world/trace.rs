@@ -1,10 +1,10 @@
-//! The trace of a run: a hash over compact facts, in order.
+//! The trace hash: a digest of everything that happened in a run, in order.
 
-use mesh30k_core::hosted::HarnessRecord;
+use mesh30k_arrival_core::hosted::HarnessRecord;
 
 use super::machines::Machine;
 
-/// Bytes gathered before they are hashed.
+/// Number of bytes to buffer before hashing.
 const CHUNK: usize = 1 << 14;
 
 #[derive(Debug)]

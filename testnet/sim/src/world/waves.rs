@@ -1,30 +1,32 @@
-//! Events: started by the open loop, followed by the truth, counted once everybody had their say.
+//! Event lifecycle: dispatch on schedule, record ground truth, and score after all replies have arrived.
 
-use mesh30k_core::event::{
-    ClassSet, DEFAULT_SURE_PPM, Enrolment, Event, EventId, HostPrepare, PlanInputs, Prepare, Reach, SignedEvent,
+use mesh30k_arrival_core::event::{
+    ClassSet, DEFAULT_CONFIDENCE_PPM, Enrolment, Event, EventId, HostPrepare, PlanInputs, Prepare, Reach, SignedEvent,
     Strategy, Verb, class_index,
 };
-use mesh30k_core::hosted::{AgentEnvironment as _, HarnessRecord};
-use mesh30k_core::time::MeshTimeUs;
+use mesh30k_arrival_core::hosted::{AgentEnvironment as _, HarnessRecord};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AgentId, Hash, Scope, SectorId};
+use mesh30k_types::time::MeshTimeUs;
 
 use super::machines::Machine;
-use super::{CLOSING_US, DEADLINE_US, Happening, START_US, TTL_MS, World};
-use crate::config::{Plant, Scenario};
+use super::{CLOSING_US, DEADLINE_US, START_US, SimEvent, TTL_MS, World};
+use crate::config::{InjectedBug, Scenario};
 use crate::environment::draw::{Draws, Label};
-use crate::explain::{Circumstances, Miss, OMEGA_US, cause_of};
+use crate::explain::{Miss, MissContext, OMEGA_US, cause_of};
 use crate::invariants::Fact;
 use crate::layout::{class_of, position};
 use crate::schedule::AHEAD_US;
 use crate::tally::Counts;
 use crate::truth::{Slot, WaveTruth};
 
-/// How long before T a coordinator is killed: everybody is being prepared, most are armed.
+/// Time from killing a coordinator until the target time. At the kill, all agents have received the event and most have
+/// finished their work.
 const KILL_BEFORE_US: i64 = 150_000;
-/// A clock set this shortly before T cannot have been measured anew.
+/// Time that a cluster lead needs to measure an agent's new clock offset after a clock step.
 const RELEARN_US: i64 = 30_000_000;
-/// Leads that stall before an event of [`Scenario::LeadStalled`], and when at the latest before T it begins.
+/// Fraction of cluster leads that stall in [`Scenario::LeadStalled`]. A stall starts `STALL_BEFORE_US` before the
+/// target time, plus a jitter of up to `STALL_SPREAD_US`.
 const STALLED_SHARE: f64 = 0.05;
 const STALL_BEFORE_US: i64 = 2_000_000;
 const STALL_SPREAD_US: f64 = 1_000_000.0;
@@ -37,7 +39,7 @@ impl World<'_> {
         let strategy = self.kind.of_event();
         let ask = PlanInputs {
             target: None,
-            sure_ppm: DEFAULT_SURE_PPM,
+            confidence_ppm: DEFAULT_CONFIDENCE_PPM,
             classes: ClassSet::MACHINES,
             strategy,
             weight_milli: plan.weight_milli,
@@ -55,8 +57,8 @@ impl World<'_> {
         let enrolled = slots.iter().filter(|slot| slot.enrolled).count() as u32;
         let wave = WaveTruth { index, plan, predicted_hit, slots, enrolled, duplicates: 0, fold: None };
         self.waves.insert(id, wave);
-        self.agenda.push(plan.target_us + CLOSING_US, Happening::Close(id));
-        self.doom_coordinator(index);
+        self.event_queue.push(plan.target_us + CLOSING_US, SimEvent::Close(id));
+        self.schedule_coordinator_crash(index);
         let enrolments = self.sector_enrolments();
         let children: Vec<(Scope, u32)> = enrolments.iter().map(|e| (e.child, e.agents.iter().sum())).collect();
         self.watch.see(&Fact::Dispatched { event: id, at: Scope::Global, children: &children, effects: plan.effects });
@@ -94,7 +96,7 @@ impl World<'_> {
         event.sign(&self.context, &key)
     }
 
-    /// The denominators of a coordinator: agents of each of its clusters.
+    /// Returns the number of enrolled agents in each cluster of a sector.
     pub(super) fn enrolments(&self, sector: u32) -> Vec<Enrolment> {
         let first = sector * self.layout.clusters_of_sector;
         let leads = first..first + self.layout.clusters_of_sector;
@@ -103,7 +105,7 @@ impl World<'_> {
         leads.map(of).filter(|e| e.agents.iter().any(|n| *n > 0)).collect()
     }
 
-    /// Those of the orchestrator: agents of each sector.
+    /// Returns the number of enrolled agents in each sector.
     fn sector_enrolments(&self) -> Vec<Enrolment> {
         let of = |sector| {
             let mut agents = [0; 6];
@@ -123,7 +125,7 @@ impl World<'_> {
         counts
     }
 
-    /// A lead sends: what it believes of each clock is compared with the truth.
+    /// Records a cluster lead's prepare messages and compares its clock estimates with ground truth.
     pub(super) fn note_prepares(&mut self, lead: u32, prepare: &mut HostPrepare) {
         let now_us = self.now_us;
         let mesh_now = self.mesh_now(Machine::Lead(lead));
@@ -132,13 +134,13 @@ impl World<'_> {
         let Some(wave) = self.waves.get_mut(&prepare.event) else { return };
         let target_us = wave.plan.target_us;
         for entry in &mut prepare.entries {
-            if self.config.plant == Some(Plant::EarlyRelease) && entry.agent.0.is_multiple_of(7) {
+            if self.config.injected_bug == Some(InjectedBug::EarlyRelease) && entry.agent.0.is_multiple_of(7) {
                 entry.target = entry.target.minus_us(40_000);
             }
             let stands_by = entry.slot != entry.agent;
-            // Who takes the place of one that is not asked does nothing twice.
+            // A standby duplicates work only if the primary agent also received a prepare message.
             let asked = wave.slots.get(position(entry.slot) as usize).is_some_and(|slot| slot.sent_us.is_some());
-            if stands_by && asked || self.config.plant == Some(Plant::Overspending) {
+            if stands_by && asked || self.config.injected_bug == Some(InjectedBug::Overspending) {
                 wave.duplicates += u32::from(stands_by);
                 self.watch.see(&Fact::Hedged { event: prepare.event, lead: scope });
             }
@@ -154,10 +156,10 @@ impl World<'_> {
             }
             slot.sent_us = slot.sent_us.or(Some(now_us));
             slot.promised_us = self.leads[lead as usize].promised_work_us(prepare.event, entry.agent);
-            let around = self.hosts.get(host).and_then(|h| h.around(entry.agent));
-            // Who throws asks for a start long past: at once.
-            slot.start_us = around.map(|around| match entry.start > around.read(now_us) {
-                true => around.true_time_of(entry.start),
+            let agent_env = self.hosts.get(host).and_then(|h| h.agent_env(entry.agent));
+            // With the throw strategy, the requested start is in the past, so the work starts immediately.
+            slot.start_us = agent_env.map(|agent_env| match entry.start > agent_env.read(now_us) {
+                true => agent_env.true_time_of(entry.start),
                 false => now_us,
             });
             slot.aim_us = offset_us.map_or(0, |offset| entry.target.0 - offset - target_us);
@@ -165,12 +167,12 @@ impl World<'_> {
         }
     }
 
-    /// A host tells the truth of a slot that ended.
+    /// Records a host's ground-truth timestamps after an agent has finished its work.
     pub(super) fn note_record(&mut self, record: &HarnessRecord) {
         self.trace.record(record);
         let host = self.layout.host_of(position(record.agent)) as usize;
-        let around = self.hosts.get(host).and_then(|h| h.around(record.agent));
-        let set_us = around.and_then(|a| a.last_step_us(record.target.0));
+        let agent_env = self.hosts.get(host).and_then(|h| h.agent_env(record.agent));
+        let set_us = agent_env.and_then(|a| a.last_step_us(record.target.0));
         let Some(wave) = self.waves.get_mut(&record.event) else { return };
         let of = record.slot;
         wave.note(of, record);
@@ -184,21 +186,23 @@ impl World<'_> {
         let bound_us = held.then_some(bound_us);
         let fact = Fact::Released { event: record.event, agent: record.agent, slot: of, error_us, bound_us };
         self.watch.see(&fact);
-        if self.config.plant == Some(Plant::SecondRelease) && record.agent.0.is_multiple_of(11) {
+        if self.config.injected_bug == Some(InjectedBug::SecondRelease) && record.agent.0.is_multiple_of(11) {
             self.watch.see(&fact);
         }
     }
 
-    /// Counts an event and forgets it.
+    /// Scores an event and discards its state.
     pub(super) fn close(&mut self, event: EventId) {
         let Some(wave) = self.waves.remove(&event) else { return };
-        self.told.values_mut().for_each(|events| events.retain(|(prepare, _)| prepare.event.event.id != event));
+        self.backup_events
+            .values_mut()
+            .for_each(|events| events.retain(|(prepare, _)| prepare.event.event.id != event));
         self.watch.see(&Fact::Closed { event, enrolled: wave.enrolled });
         let mut counts = Counts::default();
         for (agent, mut result) in wave.results(self.kind) {
             let (dead, gone) = self.fate(agent, wave.plan.target_us);
             if dead || gone {
-                // Nothing can be promised of it.
+                // Exclude dead and departed agents from calibration.
                 result.promise_kept = None;
             }
             self.gathered.tally.add(&result);
@@ -219,7 +223,7 @@ impl World<'_> {
         self.gathered.per_wave.push(counts);
     }
 
-    /// Hands over who was alive, and by which way its word came.
+    /// Passes each live agent, with its cluster and sector, to the cascade latency recorder.
     fn close_cascade(&mut self, wave: &WaveTruth) {
         let Some(mut cascades) = self.cascades.take() else { return };
         let enrolled = (0..self.config.agents).filter(|agent| wave.slots[*agent as usize].enrolled);
@@ -233,11 +237,11 @@ impl World<'_> {
         self.cascades = Some(cascades);
     }
 
-    /// Whether an agent was dead, or gone, when it should have worked.
+    /// Returns `(dead, has left)` for an agent at the target time.
     fn fate(&self, agent: u32, target_us: i64) -> (bool, bool) {
         let id = AgentId(u64::from(agent) + 1);
-        match self.hosts[self.layout.host_of(agent) as usize].around(id) {
-            Some(around) => (around.is_dead(target_us), false),
+        match self.hosts[self.layout.host_of(agent) as usize].agent_env(id) {
+            Some(agent_env) => (agent_env.is_dead(target_us), false),
             None => (false, true),
         }
     }
@@ -250,16 +254,16 @@ impl World<'_> {
         let asked_us = target_us - 6_000_000;
         let stalled = (asked_us..target_us).step_by(500_000).any(|at| self.stalled_until_us(lead, at).is_some());
         let id = AgentId(u64::from(agent) + 1);
-        let around = self.hosts[self.layout.host_of(agent) as usize].around(id);
-        let set_us = around.and_then(|a| a.last_step_us(target_us));
-        let circumstances = Circumstances {
+        let agent_env = self.hosts[self.layout.host_of(agent) as usize].agent_env(id);
+        let set_us = agent_env.and_then(|a| a.last_step_us(target_us));
+        let circumstances = MissContext {
             strategy: self.kind.of_event(),
             target_us,
             dead,
             gone,
             lead_stalled: stalled,
             lead_lies: self.lead_errors_us[lead as usize].abs() > OMEGA_US,
-            trouble: around.and_then(|a| a.trouble(from_us, target_us + CLOSING_US)),
+            fault: agent_env.and_then(|a| a.fault(from_us, target_us + CLOSING_US)),
             clock_set: set_us.is_some_and(|at| target_us - at < RELEARN_US),
         };
         Miss {
@@ -274,28 +278,29 @@ impl World<'_> {
         }
     }
 
-    /// Chooses whose coordinator dies before this event.
-    fn doom_coordinator(&mut self, index: u32) {
+    /// Picks a coordinator and schedules its crash before this event.
+    fn schedule_coordinator_crash(&mut self, index: u32) {
         if self.config.scenario != Scenario::CoordinatorKilled {
             return;
         }
         let draws = Draws::new(self.config.seed, u64::MAX - 1);
         let sector = (draws.bits(Label::Schedule, u64::from(index)) % u64::from(self.layout.sectors)) as u32;
         let at_us = self.plans[index as usize].target_us - KILL_BEFORE_US;
-        self.agenda.push(at_us, Happening::Kill(sector));
+        self.event_queue.push(at_us, SimEvent::Kill(sector));
     }
 
-    /// The stall that the scenario gives this lead before the next event, if one lasts at `at_us`.
+    /// Returns the end of the cluster lead's injected stall, or `None` if it is not stalled at `at_us`. The scenario
+    /// injects stalls before each event.
     pub(super) fn event_stall_us(&self, lead: u32, at_us: i64) -> Option<i64> {
         use crate::environment::lead_stall::LENGTH_US;
         let index = self.plans.partition_point(|plan| plan.target_us < at_us);
         let target_us = self.plans.get(index)?.target_us;
         let draws = self.node_draws(Machine::Lead(lead));
-        let dice = draws.unit(Label::LeadStall, 1 << 40 | index as u64);
-        if dice >= STALLED_SHARE {
+        let sample = draws.unit(Label::LeadStall, 1 << 40 | index as u64);
+        if sample >= STALLED_SHARE {
             return None;
         }
-        let begin_us = target_us - STALL_BEFORE_US - (dice / STALLED_SHARE * STALL_SPREAD_US) as i64;
+        let begin_us = target_us - STALL_BEFORE_US - (sample / STALLED_SHARE * STALL_SPREAD_US) as i64;
         (begin_us.max(START_US)..begin_us + LENGTH_US).contains(&at_us).then_some(begin_us + LENGTH_US)
     }
 }

@@ -1,8 +1,9 @@
-//! Whatever goes wrong, the rules hold; and a rule that is broken on purpose is seen to be broken.
+//! Tests that the invariants hold under faults and that each one detects an injected bug.
 
-use mesh30k_sim::{Plant, SCENARIOS, SimConfig, StrategyKind, run};
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{InjectedBug, SCENARIOS, SimConfig, run};
 
-/// A small mesh in which ten times as much goes wrong as usual.
+/// Returns a small mesh with ten times the default fault rate.
 fn faulty(seed: u64) -> SimConfig {
     let (scenario, _) = SCENARIOS[seed as usize % SCENARIOS.len()];
     SimConfig {
@@ -19,49 +20,49 @@ fn faulty(seed: u64) -> SimConfig {
     }
 }
 
-/// 200 seeds in four parts, so that every core has one.
+/// Checks the invariants for a range of seeds. The 200 seeds are split into four tests to run in parallel.
 fn hold_in(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let report = run(&faulty(seed)).unwrap();
-        assert_eq!(report.breaches(), Vec::<String>::new(), "replay: mesh30k testnet sim with {:?}", faulty(seed));
+        assert_eq!(report.violations(), Vec::<String>::new(), "replay: mesh30k testnet sim with {:?}", faulty(seed));
         let hedged = &report.strategies[&StrategyKind::HoldHedge];
         assert!(hedged.counts.within_10ms > 0, "seed {seed}: {hedged:?}");
     }
 }
 
 #[test]
-fn two_hundred_seeds_with_faults_hold_every_rule_1() {
+fn invariants_hold_under_faults_1() {
     hold_in(0..50);
 }
 
 #[test]
-fn two_hundred_seeds_with_faults_hold_every_rule_2() {
+fn invariants_hold_under_faults_2() {
     hold_in(50..100);
 }
 
 #[test]
-fn two_hundred_seeds_with_faults_hold_every_rule_3() {
+fn invariants_hold_under_faults_3() {
     hold_in(100..150);
 }
 
 #[test]
-fn two_hundred_seeds_with_faults_hold_every_rule_4() {
+fn invariants_hold_under_faults_4() {
     hold_in(150..200);
 }
 
 #[test]
-fn a_rule_broken_on_purpose_is_seen_to_be_broken() {
+fn invariants_detect_injected_bugs() {
     let planted = [
-        (Plant::EarlyRelease, "no release before T - bound"),
-        (Plant::SecondRelease, "none released twice"),
-        (Plant::LostAck, "no ack lost at a living parent"),
-        (Plant::ForgottenCluster, "denominators complete"),
-        (Plant::Overspending, "hedge budget kept"),
+        (InjectedBug::EarlyRelease, "no release before T - bound"),
+        (InjectedBug::SecondRelease, "no duplicate release"),
+        (InjectedBug::LostAck, "no ack lost at a live parent"),
+        (InjectedBug::ForgottenCluster, "summaries count all enrolled agents"),
+        (InjectedBug::Overspending, "hedge budget not exceeded"),
     ];
-    for (plant, rule) in planted {
-        // Seed 0 is the mixed scenario.
-        let report = run(&SimConfig { plant: Some(plant), ..faulty(0) }).unwrap();
-        let breaches = report.breaches();
-        assert!(breaches.iter().any(|breach| breach.contains(rule)), "{plant:?} broke {breaches:?}");
+    for (injected_bug, rule) in planted {
+        // Seed 0 selects the mixed scenario.
+        let report = run(&SimConfig { injected_bug: Some(injected_bug), ..faulty(0) }).unwrap();
+        let violations = report.violations();
+        assert!(violations.iter().any(|breach| breach.contains(rule)), "{injected_bug:?} broke {violations:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The simulator from outside.
+//! Integration tests of the simulator.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod invariants;

@@ -1,15 +1,16 @@
-//! Small meshes, simulated: hold beats throw, one seed gives one trace, the dead are counted, bad input is refused.
+//! Tests of small simulated meshes: strategy ranking, determinism, accounting of dead agents, and input validation.
 
-use mesh30k_sim::{Cause, Scenario, SimConfig, SimError, StrategyKind, StrategyReport, run, run_cascades};
+use mesh30k_sim::StrategyKind;
+use mesh30k_sim::{Cause, Scenario, SimConfig, SimError, StrategyReport, run, run_cascades};
 
 fn small(seed: u64) -> SimConfig {
     SimConfig { seed, agents: 600, waves: 4, warm_up_us: 20_000_000, interval_us: 10_000_000, ..SimConfig::default() }
 }
 
 #[test]
-fn each_strategy_is_better_than_the_one_before_where_it_should_be() {
+fn strategies_reach_expected_accuracy() {
     let report = run(&small(1)).unwrap();
-    assert_eq!(report.breaches(), Vec::<String>::new());
+    assert_eq!(report.violations(), Vec::<String>::new());
     let within = |kind: StrategyKind| report.strategies[&kind].counts.within_10ms * 1_000 / 2_400;
     assert_eq!(report.strategies.len(), 4);
     for strategy in report.strategies.values() {
@@ -24,7 +25,7 @@ fn each_strategy_is_better_than_the_one_before_where_it_should_be() {
 }
 
 #[test]
-fn one_seed_gives_one_trace_and_another_another() {
+fn trace_is_determined_by_seed() {
     for scenario in [Scenario::Mixed, Scenario::Replayed] {
         let config = |seed| SimConfig { agents: 120, waves: 2, scenario, ..small(seed) };
         let first = run(&config(1)).unwrap();
@@ -34,21 +35,21 @@ fn one_seed_gives_one_trace_and_another_another() {
 }
 
 #[test]
-fn the_dead_are_misses_and_named_so() {
+fn dead_agents_count_as_misses() {
     let strategies = vec![StrategyKind::Hold];
     let report = run(&SimConfig { fault_factor: 50.0, strategies, ..small(3) }).unwrap();
     let hold = &report.strategies[&StrategyKind::Hold];
     let dead = hold.counts.enrolled - hold.alive;
-    // A tenth are dead at any time.
+    // At this fault factor, 10 % of agents are dead at any time.
     assert!((100..400).contains(&dead), "{dead}");
     assert!(hold.misses[&Cause::Dead] * 10 >= dead * 9, "{:?} of {dead}", hold.misses);
 }
 
 #[test]
-fn a_coordinator_that_dies_before_t_costs_neither_releases_nor_acks() {
+fn coordinator_crash_loses_no_releases_or_acks() {
     let run_of = |scenario| {
         let report = run(&SimConfig { scenario, strategies: vec![StrategyKind::HoldHedge], ..small(5) }).unwrap();
-        assert_eq!(report.breaches(), Vec::<String>::new());
+        assert_eq!(report.violations(), Vec::<String>::new());
         let hedged = &report.strategies[&StrategyKind::HoldHedge];
         (hedged.counts.within_10ms, hedged.counts.released, hedged.acked)
     };
@@ -58,7 +59,7 @@ fn a_coordinator_that_dies_before_t_costs_neither_releases_nor_acks() {
     assert!(acked + 4 >= released, "{acked} of {released} releases were acked");
 }
 
-/// Counts that must contain one another, whatever happened.
+/// Asserts that the counts are consistent, for example that `kept <= promised`.
 fn are_ordered(report: &StrategyReport) {
     let counts = report.counts;
     assert!(counts.kept <= counts.promised && counts.promised <= report.alive, "{report:?}");
@@ -75,13 +76,14 @@ fn are_ordered(report: &StrategyReport) {
 }
 
 #[test]
-fn promises_and_proofs_are_within_what_happened() {
+fn promises_and_proofs_match_ground_truth() {
     let report = run(&small(7)).unwrap();
     let of = |kind: StrategyKind| &report.strategies[&kind];
     for kind in [StrategyKind::LearnedThrow, StrategyKind::Hold, StrategyKind::HoldHedge] {
         are_ordered(of(kind));
     }
-    // A throw promises nothing, and the draft can prove nothing: its only clock is the root's.
+    // The throw strategies do not predict processing times. The baseline has only the orchestrator's clock, so it
+    // cannot prove that any release was on time.
     assert_eq!([StrategyKind::FirstDraft, StrategyKind::LearnedThrow].map(|kind| of(kind).counts.promised), [0, 0]);
     let draft = of(StrategyKind::FirstDraft);
     assert_eq!(draft.proved, 0);
@@ -89,12 +91,13 @@ fn promises_and_proofs_are_within_what_happened() {
     let hold = of(StrategyKind::Hold);
     assert!(hold.counts.kept * 100 >= hold.counts.promised * 98, "{hold:?}");
     assert!(hold.counts.promised * 100 >= hold.counts.enrolled * 95, "{hold:?}");
-    // What is proved happened: the only clock not in the bound is the lead's own, off by a third of a millisecond.
+    // Every release counted as `proved` is really on time. The error bound omits only the cluster lead's own clock
+    // error of about 0.3 ms.
     assert!(hold.proved > 0 && hold.proved <= hold.counts.within_10ms, "{hold:?}");
 }
 
 #[test]
-fn a_higher_wanted_p_is_kept_more_often() {
+fn higher_target_probability_meets_more_deadlines() {
     let kept = |p| {
         let config = SimConfig { strategies: vec![StrategyKind::Hold], target_p: Some(p), ..small(9) };
         let counts = run(&config).unwrap().strategies[&StrategyKind::Hold].counts;
@@ -105,21 +108,23 @@ fn a_higher_wanted_p_is_kept_more_often() {
 }
 
 #[test]
-fn cascades_at_once_take_the_ways_and_little_more() {
+fn immediate_cascade_latency_is_near_link_latency() {
     let report = run_cascades(&small(11), &|_| {}).unwrap();
     assert_eq!(report, run_cascades(&small(11), &|_| {}).unwrap());
     assert!(report.alive <= report.enrolled && report.enrolled == 2_400, "{report:?}");
     let (delivery, round_trip) = (report.delivery, report.round_trip);
-    // Ways of about 35 and 5 ms and a last hop of a few; each of two sectors may be nearer or farther.
+    // The tree links take about 35 ms and 5 ms, and the last hop a few ms. The range is wide because the latency of
+    // each of the two sectors is random.
     assert!((15_000..120_000).contains(&delivery.p50_us.unwrap()), "{report:?}");
     assert!(delivery.p50_us < delivery.p95_us && delivery.p95_us < Some(400_000), "{report:?}");
     assert!(round_trip.p50_us.unwrap() > delivery.p50_us.unwrap() * 3 / 2, "{report:?}");
-    // A summary that waits for the dead until its deadline may leave without a cluster or two: a correction follows.
+    // Allow one or two clusters to be missing from the first summary. A cluster lead waits for dead agents until its
+    // deadline, so its results may arrive only in the corrected summary.
     assert!(report.folded_released * 10 >= report.alive * 7, "{report:?}");
 }
 
 #[test]
-fn what_is_out_of_range_is_refused_by_name() {
+fn invalid_config_is_named_in_error() {
     let refused = run(&SimConfig { agents: 0, ..SimConfig::default() });
     assert!(matches!(refused, Err(SimError::Field { field: "agents", value: 0, .. })));
     let refused = run(&SimConfig { target_p: Some(1.0), ..SimConfig::default() });

@@ -1,4 +1,4 @@
-//! What members of a Raft group say to each other.
+//! Fuzz target for Raft RPC frames.
 
 #[allow(dead_code, unused_imports, unreachable_pub, clippy::all)]
 #[path = "../../../../consensus/src/raft/frame.rs"]
@@ -12,8 +12,10 @@ use serde::de::DeserializeOwned;
 
 use crate::strict::choose;
 
-/// A frame. postcard is not canonical (a number may be written longer than it has to be), and nobody signs or hashes a frame; so
-/// what is read is written no longer than it came, and from then on stays as it is.
+/// Decodes a frame and checks its round trip.
+///
+/// The postcard encoding is not canonical, because varints may be overlong. That is harmless, because frames are never
+/// signed or hashed. The re-encoded frame must be no longer than the input, and a second round trip must not change it.
 pub fn raft_frame(bytes: &[u8]) {
     let Some((kind, frame)) = choose(bytes, 2) else { return };
     if kind == 0 {
@@ -34,7 +36,7 @@ fn settles<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
     assert!(frame::decode::<T>(&longer).is_err(), "a trailing byte was taken");
 }
 
-/// Frames of every kind, for the corpus.
+/// Returns one frame of each kind for the seed corpus.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     samples::all()
 }
@@ -65,7 +67,7 @@ mod samples {
         ];
         let answers: [(&str, Response<TokioRuntime>); 2] = [
             ("vote-answer", Response::Vote(VoteResponse { vote, vote_granted: true, last_log_id: Some(at) })),
-            ("refused", Response::Refused("node 3 has a new disk: register it anew".to_owned())),
+            ("refused", Response::Refused("node 3 has a new disk: register it again".to_owned())),
         ];
         let with = |kind: u8, bytes: bytes::Bytes| [&[kind], &bytes[..]].concat();
         let asked = requests.iter().map(|(name, body)| (*name, with(0, encode(sender, body).expect("it is small"))));

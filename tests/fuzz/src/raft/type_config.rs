@@ -1,4 +1,4 @@
-//! The names that consensus gives to openraft's types, once more: there they are private.
+//! Copies of the consensus crate's private aliases for openraft types.
 
 use mesh30k_consensus::group::MemberId;
 use mesh30k_consensus::raft::Opaque;
@@ -14,7 +14,7 @@ pub type Entry = openraft::Entry<CommittedLeaderId, EntryPayload<Opaque, MemberI
 pub type Vote = openraft::Vote<LeaderId>;
 pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, MemberId, EmptyNode>;
 
-/// The position of an entry.
+/// Returns the log id for a term and index.
 pub fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId { term }, index)
 }

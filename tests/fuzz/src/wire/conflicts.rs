@@ -1,17 +1,18 @@
-//! Probes, suspicions and conflict logs.
+//! Fuzz target for conflict detection messages: probes, suspicions and conflict logs.
 
 #[allow(dead_code, unreachable_pub, clippy::all)]
-#[path = "../../../../node/src/conflicts/wire.rs"]
+#[path = "../../../../node/repair/src/conflicts/wire.rs"]
 mod wire;
 
-use mesh30k_core::conflict::{
-    Conflict, Decider, Finding, Intake, Observation, Outbox, Resolution, Rule, Suspicion, Testimony, Verdict,
-    verify_chain,
-};
-use mesh30k_core::lead::{Fencing, SectorEntry, SectorState};
-use mesh30k_core::wire::Hlc;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId, TimeMs};
+use mesh30k_membership_core::conflict::{
+    ChallengeResponse, Conflict, ConflictDecision, Decider, Finding, Intake, Observation, Outbox, Resolution, Rule,
+    Suspicion, verify_chain,
+};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::lead::{SectorEntry, SectorState};
+use mesh30k_types::wire::Hlc;
 use wire::{Answer, ConflictError, Request, SectorRequest};
 
 use super::MAX_BYTES;
@@ -21,7 +22,7 @@ use crate::world::CERTIFIED;
 
 const SECTOR: SectorId = SectorId(0);
 
-/// A request, an answer, or all that a coordinator proposes.
+/// Decodes a request, a response, or the log entries that a coordinator proposes.
 pub fn conflict_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 3) else { return };
     match kind {
@@ -32,9 +33,9 @@ pub fn conflict_wire(bytes: &[u8]) {
             }
         }
         1 => match strict::<Result<Answer, ConflictError>>(bytes, MAX_BYTES) {
-            Some(Ok(Answer::Testimonies(all))) => {
+            Some(Ok(Answer::ChallengeResponses(all))) => {
                 let mut signed = all.iter().filter(|it| it.is_signed_by(&key(1).public(), &CERTIFIED.world.context));
-                assert!(signed.all(|it| it.testimony == testimony()), "nobody signed this: {all:?}");
+                assert!(signed.all(|it| it.response == testimony()), "this response was never signed: {all:?}");
             }
             Some(Ok(Answer::Chain(records))) => through_json(&records),
             _ => {}
@@ -43,12 +44,13 @@ pub fn conflict_wire(bytes: &[u8]) {
     }
 }
 
-/// Whatever was proposed, the chain holds, just those are held whom a case holds, and a snapshot gives the same log.
+/// Applies the entries to a conflict log. Asserts that its hash chain verifies, that the quarantine list matches its
+/// cases, and that it survives a snapshot round trip.
 fn apply(entries: Vec<SectorEntry>) -> SectorState {
     let mut state = SectorState::new(SECTOR);
     for (index, entry) in (1..).zip(entries) {
         if matches!(entry, SectorEntry::Conflicts(_) | SectorEntry::Resolutions(_)) {
-            state.apply(Fencing::new(1, index), &entry.encode());
+            state.apply(FencingToken::new(1, index), &entry.encode());
         }
     }
     let log = state.conflicts();
@@ -61,12 +63,12 @@ fn apply(entries: Vec<SectorEntry>) -> SectorState {
     state
 }
 
-fn testimony() -> Testimony {
+fn testimony() -> ChallengeResponse {
     let (hash, stamp) = (Hash([1; 32]), Hlc::default());
-    Testimony { agent: AgentId(1), input: hash, digest: hash, context: hash, cause: stamp, effect: stamp }
+    ChallengeResponse { agent: AgentId(1), input: hash, digest: hash, context: hash, cause: stamp, effect: stamp }
 }
 
-/// Inputs to begin with.
+/// Returns the seed inputs.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     let (agent, at, signed) = (AgentId(1), TimeMs(1), testimony().sign(&CERTIFIED.world.context, &key(1)));
     let observation = Observation::Probe { expected: Hash([1; 32]), found: Hash([2; 32]) };
@@ -76,13 +78,13 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         SectorEntry::Conflicts(vec![found(Finding::Asked(signed)), found(Finding::Nothing)]),
         SectorEntry::Resolutions(vec![(
             1,
-            Resolution { at, verdict: Verdict::Released, by: Decider::Rule(Rule::Reload) },
+            Resolution { at, decision: ConflictDecision::Released, by: Decider::Rule(Rule::Reload) },
         )]),
     ];
     let answer = |answer| encode(&(1_u8, Ok::<Answer, ConflictError>(answer)));
     vec![
         ("report", encode(&(0_u8, report))),
-        ("testimony", answer(Answer::Testimonies(vec![signed]))),
+        ("testimony", answer(Answer::ChallengeResponses(vec![signed]))),
         ("entries", encode(&(2_u8, &entries))),
         ("chain", answer(Answer::Chain(apply(entries).conflicts().chain(0).cloned().collect()))),
     ]

@@ -1,4 +1,4 @@
-//! Envelopes, and the messages of events in them.
+//! Fuzz target for envelopes and the event messages inside them.
 
 #[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/arrival/src/refusal.rs"]
@@ -7,24 +7,25 @@ mod refusal;
 #[path = "../../../../node/arrival/src/wire.rs"]
 mod wire;
 
-use mesh30k_core::event::{DownMessage, EventId, SignedEvent};
-use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::{Envelope, Frame, Hlc, MAX_BODY_BYTES, MessageIdSource, context_digest};
+use mesh30k_arrival_core::event::{DownMessage, EventId, SignedEvent};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
+use mesh30k_types::time::TimeUs;
+use mesh30k_types::wire::{Envelope, Frame, Hlc, MAX_BODY_BYTES, MessageIdSource, context_digest};
 
 use crate::common::key;
 use crate::strict::{choose, strict, through_json};
 use crate::world::CERTIFIED;
 
-/// For the source of the messages: the one clock they ask for.
+/// Stub for the clock type. The included message definitions import it.
 mod view {
     pub(super) struct Now {
         pub(super) mesh: super::TimeUs,
     }
 }
 
-/// A frame as it comes, a message alone, a message in a sound envelope, or a signed event as the API takes it.
+/// Decodes the input as one of: a raw frame, a bare message, a message in a valid envelope, or a signed event in the
+/// API's format.
 pub fn event_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 4) else { return };
     match kind {
@@ -50,14 +51,14 @@ fn frame(bytes: &[u8]) {
 
 const DOMAIN: mesh30k_ledger::signing::Domain = mesh30k_ledger::signing::Domain::FoldedAck;
 
-/// What is opened is what was put in, once; the second time it is a repetition.
+/// Asserts that an envelope decodes to its original body, and that a replay is rejected.
 fn opened(body: &[u8]) {
     if body.len() > MAX_BODY_BYTES {
         return;
     }
     let envelope = sound(body.to_vec());
     let bytes = envelope.encode().expect("it is not too large");
-    let mut sealer = wire::Sealer::new(CERTIFIED.world.context, NodeId(2), key(2), 0);
+    let mut sealer = wire::EnvelopeCodec::new(CERTIFIED.world.context, NodeId(2), key(2), 0);
     let now = view::Now { mesh: TimeUs(1_000_000) };
     let Ok(opened) = sealer.open(&now, &bytes) else { return };
     assert_eq!(encode(&opened.message), body);
@@ -71,9 +72,9 @@ fn sound(body: Vec<u8>) -> Envelope {
     Envelope::new(context_digest(context), id, stamp, TimeUs(9_000_000), body)
 }
 
-/// Inputs of every kind, for the corpus.
+/// Returns one input of each kind for the seed corpus.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
-    let watch = encode(&wire::Message::Watch { sector: SectorId(3), is_news: true });
+    let watch = encode(&wire::Message::Watch { sector: SectorId(3), wants_report: true });
     let cancel = encode(&wire::Message::Down {
         child: Scope::Sector(SectorId(3)),
         message: DownMessage::Cancel(EventId([5; 16])),

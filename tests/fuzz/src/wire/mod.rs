@@ -1,25 +1,25 @@
-//! What nodes say to each other, above Raft.
+//! Fuzz targets for node-to-node messages other than Raft.
 
 pub mod conflicts;
 pub mod event;
 pub mod heal;
 #[allow(dead_code)]
-#[path = "../../../../node/ledger/src/wire.rs"]
+#[path = "../../../../node/chain/src/wire.rs"]
 pub mod ledger;
-#[path = "../../../../node/src/sectors/wire.rs"]
+#[path = "../../../../node/membership/src/control/wire.rs"]
 pub mod sectors;
-#[path = "../../../../node/ledger/src/sponsor/puzzle.rs"]
+#[path = "../../../../node/chain/src/sponsor/puzzle.rs"]
 pub mod sponsor;
 pub mod tasks;
 
-use mesh30k_core::lead::{SectorEntry, SectorNews};
+use mesh30k_membership_core::lead::{SectorDelta, SectorEntry};
 
 use crate::strict::{choose, strict};
 
-/// More than any lane takes of these.
+/// A size limit that exceeds the lane limits for these messages.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Announcements, questions, answers, transactions on their way, votes and complaints.
+/// Decodes block announcements, sync requests and responses, forwarded transactions, votes and complaints.
 pub fn ledger_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 6) else { return };
     match kind {
@@ -32,7 +32,7 @@ pub fn ledger_wire(bytes: &[u8]) {
     }
 }
 
-/// Heartbeats, words of coordinators, entries and news of sectors.
+/// Decodes heartbeats, coordinator gossip, sector log entries and sector updates.
 pub fn sector_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 4) else { return };
     match kind {
@@ -50,7 +50,7 @@ pub fn sector_wire(bytes: &[u8]) {
         }
         2 => assert_eq!(strict::<SectorEntry>(bytes, MAX_BYTES), SectorEntry::decode(bytes).ok()),
         _ => {
-            let news = SectorNews::decode(bytes).ok();
+            let news = SectorDelta::decode(bytes).ok();
             assert!(news.is_none_or(|news| news.encode() == bytes));
         }
     }

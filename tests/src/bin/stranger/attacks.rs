@@ -1,10 +1,11 @@
-//! What strangers do to a node, one behaviour each. All of it is sent by a peer that owns nothing.
+//! The attacks of the adversarial peer, one function each. None of them needs funds.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
+use mesh30k_chain::{Announcement, SyncRequest, TxMessage};
 use mesh30k_consensus::group::{GroupId, StoreId};
 use mesh30k_consensus::raft::RaftConfig;
 use mesh30k_ledger::codec::encode;
@@ -16,7 +17,6 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, Hash, Height, TimeMs, Uftns};
-use mesh30k_ledger_service::{Announcement, SyncRequest, TxMessage};
 use mesh30k_runtime::clock::wall_ms;
 use openraft::impls::TokioRuntime;
 use openraft::raft::AppendEntriesRequest;
@@ -25,18 +25,18 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::peer::{Kind, Peer};
 use crate::registration;
 
-/// Requests sent without waiting for an answer.
+/// The number of requests sent without reading a response.
 const UNREAD_REQUESTS: u64 = 100_000;
-/// Connections one machine opens and leaves idle.
+/// The number of idle connections opened from one machine.
 const IDLE_CONNECTIONS: usize = 200;
-/// Bytes of a message of noise: as large as gossip carries.
+/// The size of a junk message, close to the gossip limit.
 const NOISE_BYTES: usize = 60 << 10;
-/// Numbers on the ledger that a newcomer may have been given.
+/// The range of node ids to try. This peer does not know which id the ledger assigned to it.
 const NODE_NUMBERS: std::ops::RangeInclusive<u64> = 1..=64;
-/// Between two tries of what was refused.
+/// The delay between retries.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// As many random bytes as a key has.
+/// Returns 32 random bytes.
 pub(crate) fn random() -> [u8; 32] {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).expect("this system has random bytes");
@@ -47,15 +47,15 @@ pub(crate) fn new_key() -> SecretKey {
     SecretKey::from_seed(random())
 }
 
-/// Whom it is about, and until when.
+/// The target and the deadline of an attack.
 #[derive(Clone)]
-pub(crate) struct Aim {
+pub(crate) struct AttackTarget {
     pub(crate) genesis: Genesis,
     pub(crate) target: Multiaddr,
     pub(crate) until: Instant,
 }
 
-impl Aim {
+impl AttackTarget {
     pub(crate) fn chain(&self) -> String {
         format!("{}-{}", self.genesis.chain, self.genesis.hash().short())
     }
@@ -69,8 +69,9 @@ impl Aim {
     }
 }
 
-/// Says to the validators that it leads them, in the last term there is; gives how often it was not refused.
-pub(crate) async fn usurp(aim: &Aim) -> Result<u64> {
+/// Claims to be the leader of the validators' Raft group, with the highest possible term. Returns the number of
+/// accepted claims.
+pub(crate) async fn usurp(aim: &AttackTarget) -> Result<u64> {
     let store_id = Hash(random());
     let peer = registration::member(aim, &new_key(), store_id).await?;
     let mut lane = peer.lane("raft").await?;
@@ -83,12 +84,12 @@ pub(crate) async fn usurp(aim: &Aim) -> Result<u64> {
                 entries: Vec::new(),
                 leader_commit: None,
             };
-            // Version, sender, the variant that appends.
+            // The frame is the version, the sender, and the `Append` variant.
             let frame = postcard::to_stdvec(&(1_u8, number, StoreId(store_id.0), 2_u32, claim))?;
             let body = [&[0][..], &GroupId::global(0, 0).key(), &frame].concat();
             lane.send(Kind::Request, number, &body).await?;
             let (kind, answer) = lane.answer().await?;
-            // 2 answers; what follows version and sender is the variant that appended.
+            // Kind 2 is a response. The `Append` variant follows the version and the sender.
             obeyed += u64::from(kind == 2 && is_appended(&answer));
         }
         sleep(PAUSE).await;
@@ -101,8 +102,9 @@ fn is_appended(answer: &[u8]) -> bool {
     read.is_ok_and(|((_, _, _, variant), _)| variant == 2)
 }
 
-/// Registers one host of many agents after the other, each under keys of its own; gives how many were sponsored.
-pub(crate) async fn register(aim: &Aim) -> Result<u64> {
+/// Sybil attack: repeatedly registers hosts with many agents, each with new keys. Returns the number of sponsored
+/// registrations.
+pub(crate) async fn register(aim: &AttackTarget) -> Result<u64> {
     let agents = match aim.genesis.parameters.get(Parameter::NewHostAgents) {
         0 => 512,
         allowed => usize::try_from(allowed)?,
@@ -122,15 +124,16 @@ pub(crate) async fn register(aim: &Aim) -> Result<u64> {
     Ok(sponsored)
 }
 
-/// A payment from the account of `owner`, signed by `key`.
+/// Returns a payment from the account of `owner`, signed by `key`.
 fn payment(context: &ChainContext, owner: PublicKey, nonce: u64, key: &SecretKey) -> SignedTransaction {
     let op = Operation::Transfer(Transfer { to: AccountId([7; 20]), amount: Uftns(1), memo: "x".repeat(200) });
     let (account, valid_until) = (KeyPolicy::single(owner).account(), TimeMs(wall_ms() + 3_600_000));
     Transaction::new(context, account, nonce, valid_until, Uftns::ftns(1), op).sign(&[key])
 }
 
-/// Fills the pools with what can never be ordered, from an account that a sponsor made for it: nonces behind a gap. Gives how many were sent.
-pub(crate) async fn fill_pool(aim: &Aim) -> Result<u64> {
+/// Floods the mempools with transactions from a sponsored account. A nonce gap prevents them from ever executing.
+/// Returns the number of transactions sent.
+pub(crate) async fn fill_pool(aim: &AttackTarget) -> Result<u64> {
     let (context, key) = (aim.genesis.context(), new_key());
     let peer = registration::member(aim, &key, Hash(random())).await?;
     let mut lane = peer.lane("tx").await?;
@@ -144,28 +147,28 @@ pub(crate) async fn fill_pool(aim: &Aim) -> Result<u64> {
     Ok(sent)
 }
 
-/// Sends the same again and again; gives 1 when the node hung up for it.
-async fn repeat(aim: &Aim, lane: &str, body: &[u8]) -> Result<u64> {
+/// Sends the same message repeatedly. Returns 1 if the node disconnected, and 0 otherwise.
+async fn repeat(aim: &AttackTarget, lane: &str, body: &[u8]) -> Result<u64> {
     let peer = aim.connect().await?;
     let mut lane = peer.lane(lane).await?;
     while !aim.is_over() && !peer.is_closed() {
-        // The stream ends a moment before the connection is known to have.
+        // Ignore errors: the stream ends shortly before the connection is reported as closed.
         let _ = lane.send(Kind::Notice, 0, body).await;
         sleep(PAUSE).await;
     }
     Ok(peer.is_closed().into())
 }
 
-/// Pays from an operator's account, with a signature that is not the operator's.
-async fn forge(aim: &Aim) -> Result<u64> {
+/// Sends a payment from an operator's account with a forged signature.
+async fn forge(aim: &AttackTarget) -> Result<u64> {
     let owner = *aim.genesis.operators.keys.first().context("no operator")?;
     let mut forged = payment(&aim.genesis.context(), owner, 1_000, &new_key());
     forged.signatures.iter_mut().for_each(|keyed| keyed.key = owner);
     repeat(aim, "tx", &encode(&TxMessage::Submit(vec![forged]))).await
 }
 
-/// Asks for blocks and snapshots and never reads an answer; gives how many requests left.
-pub(crate) async fn ask_without_reading(aim: &Aim) -> Result<u64> {
+/// Requests blocks and snapshots and never reads the responses. Returns the number of requests sent.
+pub(crate) async fn ask_without_reading(aim: &AttackTarget) -> Result<u64> {
     let mut sent = 0;
     while !aim.is_over() {
         let Ok(peer) = aim.connect().await else {
@@ -184,14 +187,14 @@ pub(crate) async fn ask_without_reading(aim: &Aim) -> Result<u64> {
             }
             anyhow::Ok(())
         };
-        // Ends when the node hangs up, or takes nothing more.
+        // Ends when the node disconnects or stops reading.
         let _ = timeout_at(aim.until, ask).await;
     }
     Ok(sent)
 }
 
-/// Opens connections under keys of their own and leaves them idle; gives the most that were open at one time.
-pub(crate) async fn dial(aim: &Aim) -> Result<u64> {
+/// Opens connections with new keys and leaves them idle. Returns the peak number of open connections.
+pub(crate) async fn dial(aim: &AttackTarget) -> Result<u64> {
     let (mut open, mut most) = (Vec::new(), 0);
     while !aim.is_over() {
         open.retain(|peer: &Peer| !peer.is_closed());
@@ -204,8 +207,9 @@ pub(crate) async fn dial(aim: &Aim) -> Result<u64> {
     Ok(most)
 }
 
-/// Publishes junk around a true certificate, and noise as blocks, freezes and evidence; gives how many messages left.
-pub(crate) async fn gossip(aim: &Aim) -> Result<u64> {
+/// Publishes an invalid block with a valid certificate, then random bytes on the block, freeze and evidence topics.
+/// Returns the number of messages sent.
+pub(crate) async fn gossip(aim: &AttackTarget) -> Result<u64> {
     let mut sent = 0;
     while !aim.is_over() {
         let Ok(peer) = aim.connect().await else {
@@ -231,8 +235,8 @@ pub(crate) async fn gossip(aim: &Aim) -> Result<u64> {
     Ok(sent)
 }
 
-/// Runs a behaviour by its name.
-pub(crate) async fn run(name: &str, aim: &Aim) -> Result<u64> {
+/// Runs the attack with the given name.
+pub(crate) async fn run(name: &str, aim: &AttackTarget) -> Result<u64> {
     match name {
         "usurp" => usurp(aim).await,
         "register" => register(aim).await,
@@ -243,13 +247,13 @@ pub(crate) async fn run(name: &str, aim: &Aim) -> Result<u64> {
         "babble-tx" => repeat(aim, "tx", &[0xff]).await,
         "babble-control" => repeat(aim, "control", &[0xff]).await,
         "forge" => forge(aim).await,
-        "come-from-afar" => registration::come_from_afar(aim).await,
+        "come-from-afar" => registration::join_from_other_prefix(aim).await,
         _ => bail!("no such behaviour: {name}; there are {}", ALL.join(", ")),
     }
     .with_context(|| name.to_owned())
 }
 
-/// Every behaviour there is.
+/// The names of all attacks.
 pub(crate) const ALL: [&str; 10] = [
     "usurp",
     "register",

@@ -1,4 +1,5 @@
-//! A stranger who owns nothing and means harm: `stranger GENESIS ADDRESS SECONDS BEHAVIOUR...`. Prints what each came to.
+//! Adversarial peer without funds. Usage: `stranger GENESIS ADDRESS SECONDS BEHAVIOUR...`. Prints the result of each
+//! attack.
 #![allow(clippy::print_stdout, clippy::expect_used, reason = "its output is its result, and it may end as it likes")]
 
 mod attacks;
@@ -11,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::attacks::{ALL, Aim, run};
+use crate::attacks::{ALL, AttackTarget, run};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -20,7 +21,7 @@ async fn main() -> Result<()> {
         bail!("usage: stranger GENESIS ADDRESS SECONDS [{}]...", ALL.join("|"));
     };
     let genesis = std::fs::read(genesis).with_context(|| format!("reading {genesis}"))?;
-    let aim = Aim {
+    let aim = AttackTarget {
         genesis: serde_json::from_slice(&genesis)?,
         target: target.parse()?,
         until: Instant::now() + Duration::from_secs(seconds.parse()?),

@@ -1,4 +1,4 @@
-//! A libp2p peer that keeps none of this project's limits: it speaks the protocols by hand.
+//! A libp2p peer with its own implementation of the protocols. It ignores all of mesh30k's limits.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol, Swarm, SwarmBuilder, identify, noise, tcp, yamux};
+use mesh30k_chain::{SyncAnswer, SyncRequest};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::types::{Hash, Height};
-use mesh30k_ledger_service::{SyncAnswer, SyncRequest};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// How long a peer may take to let this one in.
+/// The timeout for the handshake and for sync responses.
 const ENTRY_MAX: Duration = Duration::from_secs(10);
-/// What a frame's length field counts besides the body: kind and id.
+/// Number of header bytes (kind and id) that count towards a frame's length field.
 const COUNTED_HEADER_BYTES: usize = 9;
-/// Messages that may wait to be published.
+/// The capacity of the queue of messages to publish.
 const GOSSIP_QUEUE: usize = 64;
 
-/// What a frame of a lane is; more are known to the protocol.
+/// The lane frame kinds that this peer sends. The protocol defines more.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Notice = 0,
@@ -38,7 +38,7 @@ struct Behaviour {
     streams: libp2p_stream::Behaviour,
 }
 
-/// One connection to one node, under a key of its own.
+/// A connection to one node, with its own key.
 pub(crate) struct Peer {
     streams: libp2p_stream::Control,
     gossip: mpsc::Sender<(IdentTopic, Vec<u8>)>,
@@ -47,14 +47,15 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Connects and waits until both sides have said who they are.
+    /// Connects and waits for the identify exchange.
     pub(crate) async fn connect(chain: &str, target: &Multiaddr, key: Keypair) -> Result<Self> {
         let Some(Protocol::P2p(peer)) = target.iter().last() else { bail!("{target} does not end in /p2p/PEER") };
         let version = format!("/mesh30k/{chain}/1");
         let gossip = gossipsub::ConfigBuilder::default()
             .protocol_id_prefix(format!("/mesh30k/{chain}/gossip"))
             .validation_mode(ValidationMode::Anonymous)
-            // Anonymous messages all have the same id otherwise, and only the first would leave.
+            // Derive the message id from the content. By default, all anonymous messages share one id and only the
+            // first is sent.
             .message_id_fn(|message| Hash::of(&message.data).0.into())
             .flood_publish(true)
             .build()?;
@@ -79,7 +80,7 @@ impl Peer {
         Ok(Self { streams, gossip, chain: chain.to_owned(), target: peer })
     }
 
-    /// Opens a stream of a lane.
+    /// Opens a stream for a lane.
     pub(crate) async fn lane(&self, name: &str) -> Result<LaneStream> {
         let protocol = StreamProtocol::try_from_owned(format!("/mesh30k/{name}/1"))?;
         Ok(LaneStream(self.streams.clone().open_stream(self.target, protocol).await?))
@@ -92,13 +93,13 @@ impl Peer {
         Ok(decode(&answer, answer.len())?)
     }
 
-    /// Height and id of the node's last final block.
+    /// Returns the height and id of the node's latest final block.
     pub(crate) async fn tip(&self) -> Result<(Height, Hash)> {
         let SyncAnswer::Tip { height, block } = self.sync(&SyncRequest::Tip).await? else { bail!("no tip") };
         Ok((height, block))
     }
 
-    /// The node's last final block.
+    /// Returns the node's latest final block and its certificate.
     pub(crate) async fn last_block(&self) -> Result<(Block, Certificate)> {
         let (height, _) = self.tip().await?;
         let request = SyncRequest::Blocks { from: height, to: height };
@@ -106,12 +107,12 @@ impl Peer {
         blocks.pop().context("no block")
     }
 
-    /// Sends a message to the topic; false once the connection is gone.
+    /// Publishes a message on a topic. Returns `false` if the connection is closed.
     pub(crate) async fn publish(&self, topic: &str, data: Vec<u8>) -> bool {
         self.gossip.send((IdentTopic::new(format!("/mesh30k/{}/{topic}", self.chain)), data)).await.is_ok()
     }
 
-    /// Whether the node has ended the connection.
+    /// Returns whether the node has closed the connection.
     pub(crate) fn is_closed(&self) -> bool {
         self.gossip.is_closed()
     }
@@ -134,7 +135,7 @@ async fn drive(
                 _ => {}
             },
             message = messages.recv() => match message {
-                // Nobody may have subscribed yet: the next one finds somebody.
+                // Ignore errors: the topic may have no subscribers yet, and a later message will get through.
                 Some((topic, data)) => drop(swarm.behaviour_mut().gossip.publish(topic, data)),
                 None => return,
             },
@@ -153,7 +154,7 @@ impl LaneStream {
         Ok(self.0.flush().await?)
     }
 
-    /// Kind and body of the next answer; the frame that says that the lane is served is passed over.
+    /// Returns the kind and body of the next response, skipping the lane's `Ready` frame.
     pub(crate) async fn answer(&mut self) -> Result<(u8, Vec<u8>)> {
         const READY: u8 = 5;
         loop {

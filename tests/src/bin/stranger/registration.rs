@@ -1,4 +1,4 @@
-//! A newcomer's registration, as nodes make it.
+//! Sponsored node registration, following the same protocol as a real node.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use libp2p::identity::Keypair;
 use libp2p::multiaddr::Protocol;
+use mesh30k_chain::{Puzzle, SponsorAnswer, SponsorRequest, TxMessage};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -13,25 +14,24 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, RegisterHost};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, TimeMs, Uftns};
-use mesh30k_ledger_service::{Puzzle, SponsorAnswer, SponsorRequest, TxMessage};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_runtime::supervise;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 
-use crate::attacks::{Aim, new_key, random};
+use crate::attacks::{AttackTarget, new_key, random};
 use crate::peer::{Kind, Peer};
 
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 const VALIDITY_MS: u64 = 120_000;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// An address of this machine outside the range of 127.0.0.1.
-const AFAR: Ipv4Addr = Ipv4Addr::new(127, 30, 0, 1);
+/// A loopback address in a different prefix from 127.0.0.1.
+const OTHER_PREFIX: Ipv4Addr = Ipv4Addr::new(127, 30, 0, 1);
 
-/// Has the target, a validator of the genesis, sponsor a host with so many agents.
+/// Asks the target, a genesis validator, to sponsor a host with `agents` agents.
 pub(crate) async fn sponsored(
-    aim: &Aim,
+    aim: &AttackTarget,
     peer: &Peer,
     key: &Keypair,
     account: &SecretKey,
@@ -54,11 +54,11 @@ pub(crate) async fn sponsored(
     let valid_until = TimeMs(wall_ms() + VALIDITY_MS);
     let mut tx = Transaction::new(&context, own, 0, valid_until, Uftns::ftns(1), op);
     tx.sponsor = Some(sponsor(aim)?);
-    hand_in(aim, peer, tx.sign(&[account])).await
+    request_sponsorship(aim, peer, tx.sign(&[account])).await
 }
 
-/// Asks for a sponsor, with as much work as is wanted.
-async fn hand_in(aim: &Aim, peer: &Peer, signed: SignedTransaction) -> Result<()> {
+/// Requests sponsorship, solving the proof-of-work puzzle if the validator demands one.
+async fn request_sponsorship(aim: &AttackTarget, peer: &Peer, signed: SignedTransaction) -> Result<()> {
     let (mut lane, mut solution) = (peer.lane("tx").await?, None);
     loop {
         let request = SponsorRequest { signed: Box::new(signed.clone()), solution };
@@ -66,7 +66,7 @@ async fn hand_in(aim: &Aim, peer: &Peer, signed: SignedTransaction) -> Result<()
         let (_, answer) = timeout(ANSWER_MAX, lane.answer()).await??;
         let tries = match decode::<SponsorAnswer>(&answer, 4_096)? {
             SponsorAnswer::Sponsored(_) => return Ok(()),
-            SponsorAnswer::Harder { tries } => tries,
+            SponsorAnswer::MoreWorkRequired { tries } => tries,
             SponsorAnswer::Refused(reason) => bail!("{reason}"),
         };
         let (height, block) = peer.tip().await?;
@@ -75,8 +75,9 @@ async fn hand_in(aim: &Aim, peer: &Peer, signed: SignedTransaction) -> Result<()
     }
 }
 
-/// Connects as a new node of the account, and asks until it is sponsored or the time is over.
-pub(crate) async fn member(aim: &Aim, account: &SecretKey, store_id: Hash) -> Result<Peer> {
+/// Registers a new node for `account` and returns its connection. Retries until a validator sponsors it or the deadline
+/// passes.
+pub(crate) async fn member(aim: &AttackTarget, account: &SecretKey, store_id: Hash) -> Result<Peer> {
     sponsor(aim)?;
     loop {
         let key = Keypair::generate_ed25519();
@@ -91,32 +92,32 @@ pub(crate) async fn member(aim: &Aim, account: &SecretKey, store_id: Hash) -> Re
     }
 }
 
-/// Registers one node as anybody would, from another address range; gives 1 when that was in time.
-pub(crate) async fn come_from_afar(aim: &Aim) -> Result<u64> {
+/// Registers one node honestly from a different address prefix. Returns 1 if that succeeded before the deadline.
+pub(crate) async fn join_from_other_prefix(aim: &AttackTarget) -> Result<u64> {
     let [Protocol::Ip4(ip), Protocol::Tcp(port), Protocol::P2p(peer)] = aim.target.iter().collect::<Vec<_>>()[..]
     else {
         bail!("{} is not /ip4/IP/tcp/PORT/p2p/PEER", aim.target)
     };
-    // libp2p does not let a dialler choose its address, so the connection takes a detour.
+    // libp2p cannot choose the source address of a dial, so connect through a local TCP proxy.
     let detour = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let target = format!("/ip4/127.0.0.1/tcp/{}/p2p/{peer}", detour.local_addr()?.port()).parse()?;
     let forward = async {
         loop {
             let (mut near, socket) = (detour.accept().await?.0, TcpSocket::new_v4()?);
-            socket.bind((AFAR, 0).into())?;
-            // However it ends, the newcomer dials again.
+            socket.bind((OTHER_PREFIX, 0).into())?;
+            // Ignore errors: the joining node dials again.
             let _ = copy_bidirectional(&mut near, &mut socket.connect((ip, port).into()).await?).await;
         }
     };
-    let (aim, account) = (Aim { target, ..aim.clone() }, new_key());
+    let (aim, account) = (AttackTarget { target, ..aim.clone() }, new_key());
     tokio::select! {
         failed = forward => failed,
         joined = member(&aim, &account, Hash(random())) => joined.map(|_| u64::from(!aim.is_over())),
     }
 }
 
-/// The account of the node that is aimed at.
-fn sponsor(aim: &Aim) -> Result<AccountId> {
+/// Returns the account of the target node.
+fn sponsor(aim: &AttackTarget) -> Result<AccountId> {
     let Some(Protocol::P2p(peer)) = aim.target.iter().last() else { bail!("{} names no peer", aim.target) };
     let is_it = |key: &[u8]| {
         libp2p::identity::ed25519::PublicKey::try_from_bytes(key)

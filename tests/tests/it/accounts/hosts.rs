@@ -1,10 +1,11 @@
-//! New keys for a host and its agents: while it works, while it does not run, and by themselves after 30 days.
+//! Key rotation for a host and its agents. Covers manual rotation on a running and on a stopped host, and automatic
+//! rotation after 30 days.
 
 use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mesh30k_api::status::{Duty, DutyState};
+use mesh30k_api::status::{BackgroundJob, BackgroundJobState};
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
@@ -12,7 +13,8 @@ use serde_json::Value;
 
 use super::{DUE_MAX, json, shown};
 
-/// How long all keys may take: a node looks every ten seconds, and twice where it first makes a generation.
+/// The timeout for a full key rotation. A node checks its keys every ten seconds, and needs two checks if it must first
+/// generate new ones.
 const REPLACED_MAX: Duration = Duration::from_secs(90);
 const MONTH: Duration = Duration::from_secs(31 * 86_400);
 
@@ -40,17 +42,19 @@ impl Host {
         self.keys.join("account.key").to_str().unwrap().to_owned()
     }
 
-    /// Waits until the ledger has all keys of a generation.
+    /// Waits until all keys of a generation are registered on the ledger.
     fn is_at(&self, mesh: &TestMesh, generation: u32) {
         wait_until("all keys are replaced", REPLACED_MAX, || {
             let status = mesh.status(self.number).map_err(|error| error.to_string())?;
-            let row = status.duties.into_iter().find(|row| row.duty == Duty::Keys).ok_or("no duties yet")?;
-            let is_it = row.subject == format!("generation {generation}") && row.state == DutyState::Done;
+            let row =
+                status.background_jobs.into_iter().find(|row| row.job == BackgroundJob::Keys).ok_or("no duties yet")?;
+            let is_it = row.subject == format!("generation {generation}") && row.state == BackgroundJobState::Done;
             if is_it { Ok(()) } else { Err(format!("{row:?}")) }
         });
     }
 
-    /// Its agents are active, or not, as the others have it: by batches that this host signed.
+    /// Waits until another node's view matches `is_heard`: either all agents are active, or some are not. Agents are
+    /// active only while their host's signed heartbeats are accepted.
     fn is_heard(&self, mesh: &TestMesh, is_heard: bool) {
         let other = mesh.others(self.number)[0];
         wait_until("what others hear of the host", DUE_MAX * 2, || {
@@ -62,7 +66,7 @@ impl Host {
     }
 }
 
-/// A part that was done for alice and not paid; the host that did it.
+/// Runs one task part for Alice and leaves it unpaid. Returns the escrow id and the host that ran the part.
 fn unpaid(shell: &Shell, mesh: &TestMesh) -> (String, Host) {
     let opened = json(shell, &["task", "open", "hello", "--key", "alice"]);
     let escrow = opened["escrow"].as_str().unwrap().to_owned();
@@ -73,7 +77,7 @@ fn unpaid(shell: &Shell, mesh: &TestMesh) -> (String, Host) {
 }
 
 #[test]
-fn a_host_gets_new_keys_and_nothing_under_way_is_lost() {
+fn host_key_rotation_loses_no_pending_work() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(3, 3, 12);
     let shell = Shell::of(home.path(), &mesh);
@@ -86,13 +90,15 @@ fn a_host_gets_new_keys_and_nothing_under_way_is_lost() {
     assert_eq!(after["account"], before["account"]);
     assert_eq!(after["host_key"], done["host_key"]);
     assert_ne!(after["host_key"], before["host_key"]);
-    // What it did before is paid: the ledger takes no receipt that is signed with the old keys.
+    // The host can still claim payment for work done before the rotation, although the ledger rejects receipts signed
+    // with the old keys.
     let (key, api) = (host.account_key(), mesh.node(host.number).api_url());
-    shown(&shell, &["stake", "add", "20", "--duty", "host", "--key", &key]);
+    shown(&shell, &["stake", "add", "20", "--role", "host", "--key", &key]);
     shown(&shell, &["market", "claim", "part", &escrow, "0", "--key", &key, "--api", &api]);
     host.is_heard(&mesh, true);
 
-    // It does not run: it finds its new keys when it does, and begins with the ones that the ledger has.
+    // Rotate the keys while the host is stopped. The host restarts with the keys that are registered on the ledger, and
+    // then switches to the new ones.
     assert!(mesh.stop(host.number));
     host.is_heard(&mesh, false);
     let made = host.rotate(&shell);
@@ -101,7 +107,7 @@ fn a_host_gets_new_keys_and_nothing_under_way_is_lost() {
     host.is_at(&mesh, 3);
     host.is_heard(&mesh, true);
 
-    // Killed at whatever it does, and a month later.
+    // Kill the host and backdate its key by a month, which triggers an automatic rotation.
     mesh.kill(host.number);
     let file = File::options().write(true).open(host.keys.join("host-3.key")).unwrap();
     file.set_modified(file.metadata().unwrap().modified().unwrap() - MONTH).unwrap();

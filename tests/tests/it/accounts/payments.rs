@@ -1,4 +1,4 @@
-//! Many payments at once, payments to come.
+//! Batch payments and scheduled payments.
 
 use std::fs;
 use std::path::Path;
@@ -8,8 +8,8 @@ use mesh30k_tests::wait::wait_until;
 
 use super::{DUE_MAX, balance, json, made, refused, shown};
 
-/// A file with a mistake pays nobody; one without pays all.
-pub(crate) fn many_at_once(shell: &Shell, home: &Path) {
+/// Checks that a batch file is atomic: any error prevents all its payments.
+pub(crate) fn batch_is_atomic(shell: &Shell, home: &Path) {
     let file = home.join("wages.csv");
     let path = file.to_str().unwrap();
     let (bob, operator) = (balance(shell, "bob"), balance(shell, "operator"));
@@ -28,7 +28,7 @@ pub(crate) fn many_at_once(shell: &Shell, home: &Path) {
     assert!(plan.contains("13.750000 FTNS in 3 payments; nothing was paid"), "{plan}");
     assert_eq!(balance(shell, "bob"), bob);
     let paid = shown(shell, &pay);
-    assert!(paid.contains("paid 13.750000 FTNS in 3 payments"), "{paid}");
+    assert!(paid.contains("paid 13.750000 FTNS in a batch of 3 payments"), "{paid}");
     assert_eq!((balance(shell, "bob"), balance(shell, "operator")), (bob + 13_500_000, operator + 250_000));
     fs::write(&file, r#"{"to":"bob","amount":"0.5"}"#).unwrap();
     json(shell, &pay);
@@ -36,8 +36,8 @@ pub(crate) fn many_at_once(shell: &Shell, home: &Path) {
     refused(&shell.run(&["ledger", "pay", "nowhere.csv", "--from", "alice"]), 1, "nowhere.csv");
 }
 
-/// Set aside at once, paid at its time by nobody's hand; what is called off comes back.
-pub(crate) fn later_and_called_off(shell: &Shell) {
+/// Checks that a scheduled payment is reserved up front, paid automatically, and refunded when cancelled.
+pub(crate) fn schedule_and_cancel(shell: &Shell) {
     let (alice, bob) = (balance(shell, "alice"), balance(shell, "bob"));
     let send = ["ledger", "send", "3", "bob", "--from", "alice", "--memo", "rent"];
     let soon = json(shell, &[&send[..], &["--at", "+4s"]].concat());
@@ -62,10 +62,10 @@ pub(crate) fn later_and_called_off(shell: &Shell) {
     let returned = balance(shell, "alice") - before;
     assert!((35_990_000..36_000_000).contains(&returned), "36 FTNS less a fee came back: {returned}");
     let list = shown(shell, &["ledger", "schedule", "list"]);
-    assert!(list.contains("No payment is to come"), "{list}");
+    assert!(list.contains("No payments are scheduled"), "{list}");
     for wrong in [["--at", "tomorrow"].as_slice(), &["--every", "1d"], &["--at", "+1d", "--every", "1d"]] {
         assert_eq!(shell.run(&[&send[..], wrong].concat()).code, Some(2), "{wrong:?}");
     }
     let past = shell.run(&[&send[..], &["--at", "2020-01-01T00:00Z"]].concat());
-    refused(&past, 2, "2020-01-01 00:00 UTC is past");
+    refused(&past, 2, "2020-01-01 00:00 UTC is in the past");
 }

@@ -1,4 +1,4 @@
-//! Proposals of every kind, from opening to what they do by themselves.
+//! Governance proposals of each kind, from submission to automatic execution.
 
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::wait::wait_until;
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{DUE_MAX, json, made, refused, shown};
 
-/// Opens one of each kind, and everybody who has the weight says yes.
+/// Opens one proposal of each kind, and casts enough yes votes to pass them.
 pub(crate) fn open(shell: &Shell) -> Vec<String> {
     let short = ["challenge_ms=2000", "ruling_ms=2000", "unbonding_ms=6000"];
     let propose = [&["gov", "propose", "short times"], &short[..], &["--key", "alice"]].concat();
@@ -31,28 +31,28 @@ pub(crate) fn open(shell: &Shell) -> Vec<String> {
 
 #[track_caller]
 fn executed(shell: &Shell, number: &str) {
-    wait_until(&format!("proposal {number} is carried out"), DUE_MAX, || {
+    wait_until(&format!("proposal {number} is executed"), DUE_MAX, || {
         let status = json(shell, &["gov", "show", number])["status"].clone();
         if status == "Executed" { Ok(()) } else { Err(status.to_string()) }
     });
 }
 
-/// How many reviewers there are, and whether bob is one.
+/// Returns the number of reviewers and whether Bob is one of them.
 fn reviewers(shell: &Shell) -> (usize, bool) {
     let bob = json(shell, &["key", "show", "bob"])["account"].clone();
-    let rows = json(shell, &["gov", "offices"]);
-    let reviewers: Vec<&Value> = rows.as_array().unwrap().iter().filter(|row| row["office"] == "reviewer").collect();
+    let rows = json(shell, &["gov", "roles"]);
+    let reviewers: Vec<&Value> = rows.as_array().unwrap().iter().filter(|row| row["role"] == "reviewer").collect();
     (reviewers.len(), reviewers.iter().any(|row| row["account"] == bob))
 }
 
-pub(crate) fn carried_out(shell: &Shell, numbers: &[String]) {
+pub(crate) fn wait_executed(shell: &Shell, numbers: &[String]) {
     numbers.iter().for_each(|number| executed(shell, number));
     assert_eq!(reviewers(shell), (4, true), "the three founders and bob");
-    let offices = shown(shell, &["gov", "offices"]);
-    assert!(offices.contains("guardian") && offices.contains(" UTC"), "{offices}");
+    let roles = shown(shell, &["gov", "roles"]);
+    assert!(roles.contains("guardian") && roles.contains(" UTC"), "{roles}");
     let credits = json(shell, &["carbon", "credits"]);
     assert_eq!(credits["accounts"][0]["held_ug"], 2_500_000_000_u64, "{credits}");
-    refused(&shell.run(&["gov", "vote", &numbers[1], "yes", "--key", "bob"]), 4, "Executed");
+    refused(&shell.run(&["gov", "vote", &numbers[1], "yes", "--key", "bob"]), 4, "voting ended");
 }
 
 pub(crate) fn dismissed(shell: &Shell) {

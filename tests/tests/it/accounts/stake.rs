@@ -1,4 +1,4 @@
-//! What accounts answer with, and the claim of a seller whose buyer says nothing.
+//! Stake commands, and a seller's claim against an unresponsive buyer.
 
 use std::fs;
 use std::path::Path;
@@ -12,16 +12,17 @@ use mesh30k_tests::wait::wait_until;
 
 use super::{DUE_MAX, balance, json, made, refused, shown};
 
-/// An order of 2 FTNS, whose claim needs ten times as much.
+/// An order worth 2 FTNS. To claim its payment, the seller needs a bond of 20 FTNS.
 pub(crate) struct Ordered {
     order: String,
 }
 
-/// Before anybody bonded: nothing is listed, and the documented claim is refused with what it needs.
-pub(crate) fn nobody_answers_with_anything(shell: &Shell) -> Ordered {
-    assert!(shown(shell, &["stake", "list"]).contains("Nobody answers"));
+/// Checks that the stake list starts empty, and that a claim without a bond is rejected. The error must state the
+/// required amount.
+pub(crate) fn claim_needs_bond(shell: &Shell) -> Ordered {
+    assert!(shown(shell, &["stake", "list"]).contains("No account has stake"));
     let alice = shown(shell, &["stake", "show", "alice"]);
-    assert!(alice.contains("answers with nothing") && alice.contains("another 7 d"), "{alice}");
+    assert!(alice.contains("no stake") && alice.contains("unbonding period is 7 d"), "{alice}");
     let content = Hash::of(b"rain of Kenya").to_string();
     json(shell, &["market", "publish", &content, "--key", "alice"]);
     let offer = ["market", "offer", "data", "rain", "--price", "2", "--content", &content, "--key", "alice"];
@@ -31,21 +32,21 @@ pub(crate) fn nobody_answers_with_anything(shell: &Shell) -> Ordered {
     refused(
         &shell.run(&["market", "claim", "delivery", &order, "--key", "alice"]),
         4,
-        "20.000000 FTNS bonded as host are needed",
+        "insufficient host stake: 20.000000 FTNS required",
     );
     Ordered { order }
 }
 
-/// As docs/operating/market.md has it: bond, claim, wait out the challenge, be paid.
-pub(crate) fn a_seller_answers_for_a_claim(shell: &Shell, ordered: &Ordered) {
+/// Follows docs/guides/market.md: bond, claim, wait for the challenge window, get paid.
+pub(crate) fn bonded_claim_is_paid(shell: &Shell, ordered: &Ordered) {
     let claim = ["market", "claim", "delivery", &ordered.order, "--key", "alice"];
-    shown(shell, &["stake", "add", "19", "--duty", "host", "--key", "alice"]);
-    refused(&shell.run(&claim), 4, "19.000000 FTNS are");
-    let added = shown(shell, &["stake", "add", "1", "--duty", "host", "--key", "alice"]);
-    assert!(added.contains("20.000000 FTNS as host in all"), "{added}");
+    shown(shell, &["stake", "add", "19", "--role", "host", "--key", "alice"]);
+    refused(&shell.run(&claim), 4, "19.000000 FTNS bonded");
+    let added = shown(shell, &["stake", "add", "1", "--role", "host", "--key", "alice"]);
+    assert!(added.contains("20.000000 FTNS as host in total"), "{added}");
     shown(shell, &claim);
     let earned = balance(shell, "alice");
-    wait_until("the claim is paid when nobody disputed it", DUE_MAX, || {
+    wait_until("the undisputed claim is paid", DUE_MAX, || {
         let status = json(shell, &["market", "status", &ordered.order]);
         if status["order"]["paid_parts"] == 1 { Ok(()) } else { Err(status.to_string()) }
     });
@@ -53,14 +54,15 @@ pub(crate) fn a_seller_answers_for_a_claim(shell: &Shell, ordered: &Ordered) {
     refused(&shell.run(&claim), 4, "");
 }
 
-/// What is on its way out is shown with its time and comes free by itself; nodes are named by their number.
-pub(crate) fn what_is_asked_back_answers_on(shell: &Shell, mesh: &TestMesh) {
-    let stake = |verb, amount, key| ["stake", verb, amount, "--duty", "host", "--key", key];
-    refused(&shell.run(&stake("withdraw", "21", "alice")), 4, "20.000000 FTNS are");
+/// Checks that unbonding stake is shown with its release time and is released automatically. Also checks that `stake
+/// show` accepts a node id.
+pub(crate) fn unbonding_is_delayed(shell: &Shell, mesh: &TestMesh) {
+    let stake = |verb, amount, key| ["stake", verb, amount, "--role", "host", "--key", key];
+    refused(&shell.run(&stake("withdraw", "21", "alice")), 4, "20.000000 FTNS bonded");
     let back = shown(shell, &stake("withdraw", "5", "alice"));
-    assert!(back.contains("answers as host until 20") && back.contains(", in "), "{back}");
+    assert!(back.contains("slashable as host until 20") && back.contains(", in "), "{back}");
     let alice = shown(shell, &["stake", "show", "alice"]);
-    assert!(alice.contains("15.000000 FTNS") && alice.contains("free at"), "{alice}");
+    assert!(alice.contains("15.000000 FTNS") && alice.contains("unbonding until"), "{alice}");
     wait_until("it is free", DUE_MAX, || {
         let record = json(shell, &["stake", "show", "alice"])["record"].clone();
         if record["unbonding"].as_array().unwrap().is_empty() { Ok(()) } else { Err(record.to_string()) }
@@ -75,14 +77,15 @@ pub(crate) fn what_is_asked_back_answers_on(shell: &Shell, mesh: &TestMesh) {
     let list = shown(shell, &["stake", "list"]);
     assert!(list.contains("7.000000 FTNS") && list.contains("15.000000 FTNS"), "{list}");
     refused(&shell.run(&["stake", "show", "node:99"]), 4, "node 99 is not on the ledger");
-    assert_eq!(shell.run(&["stake", "add", "1", "--duty", "cook", "--key", "alice"]).code, Some(2));
+    assert_eq!(shell.run(&["stake", "add", "1", "--role", "cook", "--key", "alice"]).code, Some(2));
 }
 
-/// Node 3 signs two votes, and two headers, at one height, as no honest validator does; whoever shows them is paid from its bond.
-pub(crate) fn two_votes_or_headers_cost_a_validator_its_bond(shell: &Shell, mesh: &TestMesh, home: &Path) {
+/// Makes node 3 equivocate, first with votes and then with block headers. Checks that its stake is slashed and that the
+/// reporter is rewarded.
+pub(crate) fn equivocation_is_slashed(shell: &Shell, mesh: &TestMesh, home: &Path) {
     let keys = mesh.node(3).data_dir.join("keys");
     let account = keys.join("account.key");
-    shown(shell, &["stake", "add", "50", "--duty", "validator", "--key", account.to_str().unwrap()]);
+    shown(shell, &["stake", "add", "50", "--role", "validator", "--key", account.to_str().unwrap()]);
     let identity = NodeIdentity::load_or_create(&keys).unwrap();
     let validator = mesh.status(3).unwrap().node.unwrap();
     let context = *mesh.wallet("operator", 1).context();
@@ -106,15 +109,15 @@ pub(crate) fn two_votes_or_headers_cost_a_validator_its_bond(shell: &Shell, mesh
     let show = |shown: Equivocation| fs::write(&file, serde_json::to_vec(&shown).unwrap()).unwrap();
     let write = |first, second| show(Equivocation::Votes { first, second });
     write(signed(b"one"), signed(b"one"));
-    refused(&shell.run(&prove), 4, "the votes say the same");
+    refused(&shell.run(&prove), 4, "the votes are identical");
     write(signed(b"one"), signed(b"other"));
     let punished = shown(shell, &prove);
-    // A tenth of the bond, a twentieth of that as a reward.
-    assert!(punished.contains("5.000000 FTNS taken") && punished.contains("0.250000 FTNS of it"), "{punished}");
+    // The penalty is 10 % of the bond, and the reward is 5 % of the penalty.
+    assert!(punished.contains("5.000000 FTNS slashed") && punished.contains("0.250000 FTNS of it"), "{punished}");
     let node = shown(shell, &["stake", "show", &format!("node:{validator}")]);
-    assert!(node.contains("45.000000 FTNS") && node.contains("5.000000 FTNS lost as penalties"), "{node}");
+    assert!(node.contains("45.000000 FTNS") && node.contains("5.000000 FTNS slashed so far"), "{node}");
     write(signed(b"one"), signed(b"a third"));
-    refused(&shell.run(&prove), 4, "was punished");
+    refused(&shell.run(&prove), 4, "was already punished");
 
     let proposed = |parent: &[u8]| {
         let header = Header {
@@ -136,10 +139,10 @@ pub(crate) fn two_votes_or_headers_cost_a_validator_its_bond(shell: &Shell, mesh
     show(Equivocation::Headers { first: proposed(b"one"), second: proposed(b"other") });
     let punished = shown(shell, &prove);
     assert!(
-        punished.contains("two headers at height 1000000") && punished.contains("4.500000 FTNS taken"),
+        punished.contains("two headers at height 1000000") && punished.contains("4.500000 FTNS slashed"),
         "{punished}"
     );
-    refused(&shell.run(&prove), 4, "was punished");
+    refused(&shell.run(&prove), 4, "was already punished");
     fs::write(&file, "{}").unwrap();
-    refused(&shell.run(&prove), 2, "neither two votes");
+    refused(&shell.run(&prove), 2, "expected two votes");
 }

@@ -1,19 +1,19 @@
-//! The test itself is the program, and keeps no rule.
+//! Faulty agents: the test acts as an attached program and violates the protocol.
 
 use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::agents::{AttachAnswer, Declaration};
-use mesh30k_api::client::tasks::{self, Module, TaskOrder};
-use mesh30k_api::client::{ApiClient, ClientError};
 use mesh30k_api::work::Job;
-use mesh30k_core::attached::Skill;
-use mesh30k_core::conflict::Observation;
-use mesh30k_core::registry::EnergySource;
+use mesh30k_client::tasks::{self, Module, TaskOrder};
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{AgentId, Uftns};
+use mesh30k_membership_core::agent_state::EnergySource;
+use mesh30k_membership_core::conflict::Observation;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
+use mesh30k_types::skill::Skill;
 use serde_json::{Value, json};
 
 const WAIT_MAX: Duration = Duration::from_secs(40);
@@ -47,7 +47,7 @@ fn done(worker: &ApiClient, job: &Job, output: &str) -> u16 {
     status(worker, &format!("/v1/work/{}/done", job.lease), &json!({ "output": output }))
 }
 
-pub(super) fn a_token_opens_its_own_only(mesh: &TestMesh) {
+pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
     let (nobody, owner) = (client(mesh, 1), client(mesh, 1).as_owner().unwrap());
     let [(_, own), (_, other)] = ["own", "other"].map(|name| attach(nobody.clone(), name, 60_000));
     let made: Value = owner.post("/v1/tokens", &json!({ "name": "spender", "limit_uftns": 1 })).unwrap();
@@ -63,7 +63,7 @@ pub(super) fn a_token_opens_its_own_only(mesh: &TestMesh) {
     assert_eq!(trial.join().unwrap().unwrap()["output"], "first");
 }
 
-pub(super) fn a_lost_task_goes_on_and_a_frozen_one_does_not(mesh: &TestMesh, shell: &Shell) {
+pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh, shell: &Shell) {
     let order = |agent| {
         let (wallet, module) =
             (mesh.wallet("alice", 1), Module::Skill { skill: Skill::Run, name: "twin".parse().ok() });
@@ -72,11 +72,11 @@ pub(super) fn a_lost_task_goes_on_and_a_frozen_one_does_not(mesh: &TestMesh, she
     };
     let (second, steady) = attach(client(mesh, 2), "twin", 60_000);
     let (first, silent) = attach(client(mesh, 1), "twin", 3_000);
-    // It asks without a pause from here on, so that no stall makes it look absent.
+    // Poll for work continuously from now on. Otherwise a machine stall could make the agent appear absent.
     let asking = silent.clone();
     let lost = thread::spawn(move || next(&asking));
     wait_until("both are listed", WAIT_MAX, || {
-        let found = shell.does("mesh find --capability attached --json");
+        let found = shell.run_ok("mesh find --capability attached --json");
         if found.matches("twin").count() == 2 { Ok(()) } else { Err(found) }
     });
     let task = order(first);
@@ -87,12 +87,12 @@ pub(super) fn a_lost_task_goes_on_and_a_frozen_one_does_not(mesh: &TestMesh, she
     assert_eq!((result.parts[0].agent, &result.parts[0].output[..]), (second, &b"in time"[..]));
     assert!((5_000..100_000).contains(&result.price_uftns), "0.01 FTNS were asked: {result:?}");
 
-    shell.does("agent detach twin");
+    shell.run_ok("agent detach twin");
     let task = order(second);
     let job = next(&steady);
-    shell.does(&format!("freeze --scope agent:{second} --reason drill"));
-    wait_until("a beat tells of the freeze", WAIT_MAX, || {
-        let said = status(&steady, &format!("/v1/work/{}/beat", job.lease), &json!({}));
+    shell.run_ok(&format!("freeze --scope agent:{second} --reason drill"));
+    wait_until("a heartbeat reports the freeze", WAIT_MAX, || {
+        let said = status(&steady, &format!("/v1/work/{}/heartbeat", job.lease), &json!({}));
         if said == 409 { Ok(()) } else { Err(said.to_string()) }
     });
     assert_eq!(done(&steady, &job, "frozen"), 409);
@@ -102,7 +102,7 @@ pub(super) fn a_lost_task_goes_on_and_a_frozen_one_does_not(mesh: &TestMesh, she
     assert!(matches!(owned_up.observation, Observation::Failure { .. }), "{owned_up:?}");
 }
 
-pub(super) fn an_answer_is_read_only_when_paid_also_after_its_host_was_killed(mesh: &mut TestMesh) {
+pub(super) fn answer_is_decrypted_only_after_payment(mesh: &mut TestMesh) {
     const ANSWER: &str = "worth its price";
     let (_, oracle) = attach(client(mesh, 2), "oracle", 60_000);
     let worker = thread::spawn(move || [(); 2].map(|()| done(&oracle, &next(&oracle), ANSWER)));
@@ -125,7 +125,7 @@ pub(super) fn an_answer_is_read_only_when_paid_also_after_its_host_was_killed(me
     assert_eq!(opened.output, ANSWER.as_bytes());
     for release in [cheated, opened.release] {
         assert_eq!(
-            status(wallet.client(), "/v1/tasks/unseal", &json!({ "release": release, "sealed_hex": taken })),
+            status(wallet.client(), "/v1/tasks/decrypt", &json!({ "release": release, "encrypted_hex": taken })),
             422
         );
     }

@@ -1,4 +1,4 @@
-//! A thousand tasks for twenty programs on five nodes, while programs and nodes are killed.
+//! Soak test: 1,000 tasks for 20 programs on five nodes, while programs and nodes are killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -8,15 +8,15 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::client::tasks::{self, Module, TaskOrder};
-use mesh30k_api::client::wallet::Wallet;
-use mesh30k_core::attached::Skill;
+use mesh30k_client::tasks::{self, Module, TaskOrder};
+use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::Effect;
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::types::{EscrowId, Uftns};
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
+use mesh30k_types::skill::Skill;
 
 use super::shell_at;
 
@@ -26,10 +26,11 @@ const TASKS: u32 = 1_000;
 const REQUESTERS: usize = 16;
 const WAIT_MAX: Duration = Duration::from_secs(90);
 const DONE_MAX: Duration = Duration::from_secs(600);
-/// Programs and the killer write one journal, whose order is the order of things.
+/// The worker script. The workers and the fault injector append to one log file, which orders all events.
 const PROGRAM: &str = r#"read task seconds; echo "start $0 $task" >> journal; sleep "$seconds"; echo "$task $seconds""#;
 
-/// Some take longer than a lease and than a request between nodes.
+/// Returns a task's duration in seconds. Some tasks run longer than both the lease and the node-to-node request
+/// timeout.
 const fn seconds(task: u32) -> u32 {
     match (task % 100, task % 20) {
         (0, _) => 35,
@@ -51,7 +52,7 @@ fn attach(home: &Path, mesh: &TestMesh, program: u32) -> Background {
 
 #[test]
 #[ignore = "takes minutes: make soak"]
-fn every_task_is_paid_once_and_no_slow_one_done_twice_while_programs_and_nodes_are_killed() {
+fn tasks_are_paid_exactly_once_despite_kills() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(NODES as usize, 4, 10);
     let mut programs = (0..PROGRAMS).map(|program| (program, attach(home.path(), &mesh, program))).collect();
@@ -67,7 +68,8 @@ fn every_task_is_paid_once_and_no_slow_one_done_twice_while_programs_and_nodes_a
     let requester = |shared: Arc<(_, _, _)>| thread::spawn(move || request(&shared.0, &shared.1, &shared.2));
     let requesters: Vec<_> = vec![Arc::clone(&shared); REQUESTERS].into_iter().map(requester).collect();
     let mut rounds = 0;
-    // Until the last task is under way: hardly a program lives for the 35 s that the longest take.
+    // Stop injecting faults once the last task has started. The longest tasks take 35 s, and the faults would rarely
+    // let one finish.
     while !shared.1.lock().unwrap().is_empty() && !requesters.iter().all(thread::JoinHandle::is_finished) {
         hurt(home.path(), &mut mesh, &mut programs, rounds);
         rounds += 1;
@@ -75,17 +77,18 @@ fn every_task_is_paid_once_and_no_slow_one_done_twice_while_programs_and_nodes_a
     requesters.into_iter().for_each(|requester| requester.join().unwrap());
     money_balances(&mut mesh, before);
     let repeated = repetitions(&fs::read_to_string(home.path().join("journal")).unwrap()).unwrap();
-    eprintln!("{TASKS} tasks; {rounds} nodes and {} programs killed; {repeated} tasks begun anew", rounds * 3);
+    eprintln!("{TASKS} tasks; {rounds} nodes and {} programs killed; {repeated} tasks restarted", rounds * 3);
     assert!(repeated > 0, "no kill of {rounds} rounds met any work");
 }
 
 fn request(wallet: &Wallet, orders: &Mutex<Vec<(EscrowId, TaskOrder)>>, nonce: &Mutex<()>) {
     let next = || orders.lock().unwrap().pop();
     while let Some((escrow, order)) = next() {
-        // A long task may lose four agents in a row here. Its requester is told so, and goes on as `task work` does.
+        // The injected faults may kill four agents in a row during one long task. The requester then gets an error and
+        // retries, as `task work` does.
         let done = wait_until("the task is done", DONE_MAX, || {
             match tasks::work_unpaid(wallet.client(), &order, escrow, &[0], &|_| ()) {
-                Err(error) if format!("{error:?}").contains("4 agents were asked") => Err(format!("{error:?}")),
+                Err(error) if format!("{error:?}").contains("all 4 attempts failed") => Err(format!("{error:?}")),
                 done => Ok(done.unwrap()),
             }
         });
@@ -100,7 +103,7 @@ fn request(wallet: &Wallet, orders: &Mutex<Vec<(EscrowId, TaskOrder)>>, nonce: &
     }
 }
 
-/// Kills three programs and a node, any but the requesters', and brings them back.
+/// Kills and restarts three programs and one node (never the requesters' node).
 fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Background>, round: u32) {
     let mut journal = File::options().append(true).create(true).open(home.join("journal")).unwrap();
     let mut note = |word: &str, programs: &[u32]| {
@@ -112,7 +115,7 @@ fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Backgroun
     programs.retain(|program, _| !killed.contains(program));
     mesh.kill(node);
     mesh.restart(node);
-    mesh.wait_level(node, 1);
+    mesh.wait_caught_up(node, 1);
     note("up", &cut_off);
     for program in killed {
         wait_until("a killed program is missed", WAIT_MAX, || {
@@ -124,7 +127,7 @@ fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Backgroun
     }
 }
 
-/// Alice has lost her fees and one price a task, on every node.
+/// Asserts on every node that Alice paid her fees and exactly one price per task.
 fn money_balances(mesh: &mut TestMesh, before: Uftns) {
     let (alice, api, mut spent, mut paid) = (mesh.account("alice"), mesh.api(1), 0, BTreeSet::new());
     for id in mesh.wait_same_chain().blocks.values().flat_map(|block| &block.transactions) {
@@ -144,7 +147,7 @@ fn money_balances(mesh: &mut TestMesh, before: Uftns) {
     }
 }
 
-/// How often work was begun anew; an error if a slow task was, although neither its program nor that one's node had been killed.
+/// Returns the number of task restarts. Fails if a slow task was restarted while its program and node were still alive.
 fn repetitions(journal: &str) -> Result<usize, String> {
     let (mut down, mut holders, mut begun, mut repeated) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new(), 0);
     for line in journal.lines() {
@@ -165,7 +168,7 @@ fn repetitions(journal: &str) -> Result<usize, String> {
 }
 
 #[test]
-fn the_judge_tells_work_that_was_lost_from_work_that_was_doubled() {
+fn checker_distinguishes_lost_from_duplicated_work() {
     assert_eq!(repetitions("start 1 20\ndown 1\nup 1\nstart 2 20"), Ok(1));
     assert!(repetitions("down 1\nup 1\nstart 1 20\ndown 3\nstart 2 20").is_err());
 }

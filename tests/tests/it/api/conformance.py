@@ -1,4 +1,4 @@
-"""Holds a node to its own description: conformance.py URL EXAMPLES SEED, in the folder in which things.sh ran."""
+"""Checks a node against its OpenAPI description. Run `conformance.py URL EXAMPLES SEED` in the directory where things.sh ran."""
 
 import json
 import os
@@ -13,8 +13,8 @@ import requests
 import schemathesis
 
 URL, EXAMPLES, SEED = sys.argv[1:]
-PATIENCE_S = 60
-# Of these things.sh makes none; schemathesis sees only how they are refused.
+TIMEOUT_S = 60
+# things.sh creates none of these objects, so schemathesis tests only their error responses.
 NOT_MADE = {"/v1/conflicts/{id}", "/v1/councils/{id}", "/v1/purchases/{id}"}
 NAMES = {"1", "61", "latest", "global", "made", "refused", *re.findall(r"ftns1\w+|[0-9a-f]{32,64}", Path("things.stdout").read_text())}
 ACCOUNT = min(name for name in NAMES if name.startswith("ftns1"))
@@ -28,11 +28,11 @@ QUERIES = {
 
 
 def ask(path, token="", body=None, **more):
-    """The first answer that is not "not now"."""
-    deadline = time.monotonic() + PATIENCE_S
+    """Sends a request, retrying while the status is 503."""
+    deadline = time.monotonic() + TIMEOUT_S
     headers = {"Authorization": f"Bearer {token}"}
     while True:
-        answer = requests.request("POST" if body else "GET", URL + path, json=body, headers=headers, timeout=PATIENCE_S, **more)
+        answer = requests.request("POST" if body else "GET", URL + path, json=body, headers=headers, timeout=TIMEOUT_S, **more)
         if answer.status_code != 503:
             return answer
         assert time.monotonic() < deadline, f"{path}: {answer.text}"
@@ -48,11 +48,11 @@ def validator(schema):
 
 def conforms(what, schema, value):
     errors = [str(error)[:1000] for error in validator(schema).iter_errors(value)]
-    assert not errors, f"{what} is not as described: {errors[0]}"
+    assert not errors, f"{what} does not match its schema: {errors[0]}"
 
 
 def make_tokens():
-    owner = json.loads(Path(ask("/v1/owner").json()["folder"], "owner.token").read_text())["token"]
+    owner = json.loads(Path(ask("/v1/owner").json()["directory"], "owner.token").read_text())["token"]
     agent = {"name": "made", "skill": "run", "price_uftns": 1, "slots": 1, "lease_ms": 60_000, "energy": "grid"}
     answers = {"agent": ask("/v1/agents", owner, agent), "spender": ask("/v1/tokens", owner, {"name": "made", "limit_uftns": 1})}
     assert all(answers.values()), [answer.text for answer in answers.values()]
@@ -60,15 +60,15 @@ def make_tokens():
 
 
 def things_that_exist(tokens):
-    """Made-up names find nothing, so every path is also asked for each name that was made."""
+    """Requests every path with the real ids from things.sh, because generated ids match nothing."""
     for path, methods in DESCRIPTION["paths"].items():
         if "get" not in methods or path in NOT_MADE | {"/v1/live"}:
             continue
         token = next((tokens[scheme] for needs in methods["get"].get("security", []) for scheme in needs), "")
         segment = next((each["schema"] for each in methods["get"].get("parameters", []) if each["in"] == "path"), {})
         paths = {re.sub(r"{\w+}", name, path) for name in NAMES if re.search(segment.get("pattern", ""), name)}
-        deadline = time.monotonic() + PATIENCE_S
-        # Some things come by themselves, as the first point of a history.
+        deadline = time.monotonic() + TIMEOUT_S
+        # Retry, because some data appears only after a delay, such as the first point of a history.
         while not any(answers := [ask(each, token, params=QUERIES.get(path)) for each in sorted(paths)]):
             assert time.monotonic() < deadline, f"{path} finds nothing; see things.sh: {[answer.text for answer in answers[:3]]}"
             time.sleep(0.2)
@@ -79,7 +79,7 @@ def things_that_exist(tokens):
 def the_stream():
     message = DESCRIPTION["components"]["schemas"]["LiveMessage"]
     missing = {kind["properties"]["event"]["const"] for kind in message["oneOf"]}
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     with ask("/v1/live", stream=True) as stream:
         for line in stream.iter_lines(chunk_size=None):
             field, _, value = line.decode().partition(": ")

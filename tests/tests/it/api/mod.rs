@@ -1,4 +1,4 @@
-//! The API and the metrics are what the book says of them, by tools that others made.
+//! Checks the API and the metrics against the documentation, using third-party tools.
 
 use std::env;
 use std::path::PathBuf;
@@ -8,33 +8,33 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/api");
-const BOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 #[test]
-fn the_book_has_the_description_that_the_handlers_give() {
+fn documented_openapi_matches_handlers() {
     let home = tempfile::tempdir().unwrap();
-    let compare = format!("mesh30k openapi >now.json; diff -u -F '^ \\{{4,6\\}}\"' '{BOOK}/openapi.json' now.json");
+    let compare = format!("mesh30k openapi >now.json; diff -u -F '^ \\{{4,6\\}}\"' '{DOCS}/openapi.json' now.json");
     let answer = Shell::new(home.path()).paste("diff", &compare).ended();
-    let advice = "the API changed; if that is meant, run `make openapi` and say so in CHANGELOG.md";
+    let advice = "the API changed; if that is intended, run `make docs` and note it in CHANGELOG.md";
     assert_eq!(answer.code, Some(0), "{advice}\n{}{}", answer.stdout, answer.stderr);
 }
 
 #[test]
-fn a_live_node_answers_as_described() {
+fn live_node_conforms_to_openapi() {
     ask_a_node("3", "1");
 }
 
 #[test]
-#[ignore = "minutes; EXAMPLES says how many for each operation, SEED which"]
-fn a_live_node_answers_as_described_at_length() {
+#[ignore = "takes minutes; EXAMPLES sets the requests per operation, SEED the random seed"]
+fn live_node_conforms_to_openapi_at_length() {
     let setting = |name, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
     ask_a_node(&setting("EXAMPLES", "100"), &setting("SEED", "2"));
 }
 
 #[test]
-fn alerts_fire_and_stay_quiet_and_the_board_can_be_read() {
+fn alert_rules_and_grafana_dashboard_are_valid() {
     if let Some(mut python) = python() {
-        succeeds(python.arg(format!("{HERE}/monitoring.py")).current_dir(format!("{BOOK}/operating/grafana")));
+        succeeds(python.arg(format!("{HERE}/monitoring.py")).current_dir(format!("{DOCS}/guides/grafana")));
     }
 }
 
@@ -48,12 +48,12 @@ fn ask_a_node(examples: &str, seed: &str) {
     assert_eq!(mesh.ended(1), None);
 }
 
-/// The Python of `.tools/checkers.sh`, with its programs on the path.
+/// Returns a command for the Python installed by `.tools/checkers.sh`, with its tools on the `PATH`.
 fn python() -> Option<Command> {
     let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")))?;
     let folder = cache.join("mesh30k/checkers");
     if !folder.join("complete").is_file() {
-        eprintln!("NOT TESTED: schemathesis and promtool are not here (.tools/checkers.sh)");
+        eprintln!("NOT TESTED: schemathesis and promtool are not installed (run .tools/checkers.sh)");
         return None;
     }
     let mut python = Command::new(folder.join("bin/python"));

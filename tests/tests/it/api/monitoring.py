@@ -1,4 +1,4 @@
-"""Has promtool read the alerts, their tests and every query of the board. Run in their folder."""
+"""Checks the alert rules, their tests and every Grafana dashboard query with promtool. Run it in their directory."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-# One of most things that a node can be asked about: an empty list fits any description. Their names end up in things.stdout.
+# Creates one object of most kinds that the API serves, because an empty list matches any schema. The ids go to things.stdout.
 
 # A mesh that has just formed may not have measured its agents yet.
 soon() { for _ in $(seq 20); do "$@" && return; sleep 1; done; return 1; }
@@ -6,7 +6,7 @@ paper=$(echo rain | sha256sum | cut -c 1-64)
 mesh30k ledger send 1 bob --from alice --json
 mesh30k ledger send 1 bob --from alice --at +1h --json
 mesh30k ledger balance alice --json
-mesh30k stake add 20 --duty host --key alice --json
+mesh30k stake add 20 --role host --key alice --json
 mesh30k market publish "$paper" --key alice --json
 mesh30k market offer data rain --price 2 --content "$paper" --key alice --json | tee listing.json
 mesh30k market order "$(grep -oE '[0-9a-f]{64}' listing.json | head -n 1)" --max-price 2 --key bob --json

@@ -1,15 +1,15 @@
-//! Carbon by the binary: against a small mesh of real processes, and a recorded day without one.
+//! Carbon commands, against a small mesh and against a recorded day.
 
-mod duties;
 mod oracles;
+mod roles;
 
 use std::fs;
 
-use mesh30k_tests::cli::{Answer, Shell};
+use mesh30k_tests::cli::{CommandOutput, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use serde_json::Value;
 
-fn json(answer: &Answer) -> Value {
+fn json(answer: &CommandOutput) -> Value {
     assert_eq!(answer.code, Some(0), "{answer:?}");
     serde_json::from_str(&answer.stdout).unwrap()
 }
@@ -19,15 +19,15 @@ fn sum(book: &Value, field: &str) -> u64 {
 }
 
 #[test]
-fn a_running_mesh_tells_who_paid_what_to_the_unit() {
+fn carbon_report_matches_task_payments_exactly() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start(3, 3, 30);
     let shell = Shell::of(home.path(), &mesh);
     let before = shell.run(&["carbon", "report"]);
-    assert!(before.code == Some(0) && before.stdout.contains("Nothing was paid yet"), "{before:?}");
-    assert!(before.stdout.contains("Balances to the unit"), "{before:?}");
+    assert!(before.code == Some(0) && before.stdout.contains("No paid tasks yet"), "{before:?}");
+    assert!(before.stdout.contains("the total supply balance exactly"), "{before:?}");
 
-    // The client's own log: what each task said it cost.
+    // Sum the costs that each task reported to the client.
     let (mut paid, mut carbon, mut energy, mut parts) = (0, 0, 0, 0);
     for key in ["alice", "bob", "alice"] {
         let done = json(&shell.run(&["task", "run", "hello", "--key", key, "--json"]));
@@ -55,27 +55,28 @@ fn a_running_mesh_tells_who_paid_what_to_the_unit() {
     let intensity = shell.run(&["carbon", "intensity", "US"]).stdout;
     assert!(intensity.contains("annual average") && intensity.contains("410.3"), "{intensity}");
     let nowhere = shell.run(&["carbon", "intensity", "AQ"]).stdout;
-    assert!(nowhere.contains("WARNING: AQ is a FALLBACK"), "{nowhere}");
+    assert!(nowhere.contains("WARNING: AQ is not in the intensity table"), "{nowhere}");
     assert!(shell.run(&["carbon", "credits"]).stdout.contains("No oracle has reported"));
     assert!(shell.run(&["carbon", "emergency"]).stdout.contains("No climate emergency is in force"));
     assert_eq!(shell.run(&["carbon", "report", "--by", "colour"]).code, Some(2));
-    a_worker_knows_what_it_owes(&shell, &mesh, &book);
-    duties::words_of_officers_count(&shell, &mesh);
+    worker_obligation_is_shown(&shell, &mesh, &book);
+    roles::role_holders_take_effect(&shell, &mesh);
 }
 
-/// What accrues is the missing renewable share of what the receipts say, and the shown figures are the ledger's.
-fn a_worker_knows_what_it_owes(shell: &Shell, mesh: &TestMesh, book: &Value) {
+/// Checks a worker's carbon obligation, which depends on its receipts and on its shortfall in renewable energy. The
+/// displayed values must match the ledger.
+fn worker_obligation_is_shown(shell: &Shell, mesh: &TestMesh, book: &Value) {
     let workers: Vec<Value> = (1..=mesh.numbers().len())
         .map(|node| json(&shell.run(&["carbon", "worker", &node.to_string(), "--json"])))
         .collect();
     let carbon_ug = sum(book, "carbon_ug");
-    let accrued: u64 = workers.iter().map(|worker| worker["duty"]["accrued_ug"].as_u64().unwrap()).sum();
+    let accrued: u64 = workers.iter().map(|worker| worker["obligation"]["accrued_ug"].as_u64().unwrap()).sum();
     assert!(accrued > 0 && accrued <= carbon_ug, "{accrued} of {carbon_ug}");
     for worker in &workers {
-        assert!(worker["hardware"].is_null() && worker["duty"]["due_ug"] == 0, "{worker}");
+        assert!(worker["hardware"].is_null() && worker["obligation"]["due_ug"] == 0, "{worker}");
     }
     let shown = shell.run(&["carbon", "worker", "1"]).stdout;
-    assert!(shown.contains("hardware not declared") && shown.contains("attested, 70.00 % wanted"), "{shown}");
+    assert!(shown.contains("hardware not declared") && shown.contains("attested, target 70.00 %"), "{shown}");
     let missing = shell.run(&["carbon", "worker", "99"]);
     assert!(missing.code == Some(4) && missing.stderr.contains("node 99 is not on the ledger"), "{missing:?}");
     // Alice hosts nothing and holds no credits.
@@ -87,20 +88,20 @@ fn a_worker_knows_what_it_owes(shell: &Shell, mesh: &TestMesh, book: &Value) {
     let nothing = shell.run(&["carbon", "retire", "2.5g", "--key", "alice"]);
     assert!(nothing.code == Some(4) && nothing.stderr.contains("credits"), "{nothing:?}");
     assert_eq!(shell.run(&["carbon", "give", "2.5", "bob", "--key", "alice"]).code, Some(2), "no unit");
-    // The node's own account does, with the key in its data folder.
+    // The node's own account can declare hardware, with the key in its data directory.
     let key = mesh.node(1).data_dir.join("keys/account.key");
     let declared = shell.run(&[&hardware[..6], &["--slots", "4", "--key", key.to_str().unwrap()]].concat());
     assert!(declared.code == Some(0) && declared.stdout.starts_with("hardware declared"), "{declared:?}");
     let number = mesh.status(1).unwrap().node.unwrap().to_string();
     let shown = shell.run(&["carbon", "worker", &number]).stdout;
-    assert!(shown.contains("350 kg over 35064 hours, 4 tasks at once: 2.5 g for an hour of one task"), "{shown}");
+    assert!(shown.contains("350 kg over 35064 hours, 4 concurrent tasks: 2.5 g per task-hour"), "{shown}");
     let other = mesh.node(1).data_dir.join("keys/validator.key");
     let wrong = shell.run(&["carbon", "retire", "1g", "--key", other.to_str().unwrap()]);
-    assert!(wrong.code != Some(0) && wrong.stderr.contains("is not the key of a node's account"), "{wrong:?}");
+    assert!(wrong.code != Some(0) && wrong.stderr.contains("is not a node's account key"), "{wrong:?}");
 }
 
 #[test]
-fn a_recorded_day_balances_and_its_sums_are_drawn_again_from_a_file() {
+fn recorded_day_balances_and_reloads_from_file() {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());
     let file = home.path().join("day.json");
@@ -109,7 +110,7 @@ fn a_recorded_day_balances_and_its_sums_are_drawn_again_from_a_file() {
     assert!(day.code == Some(0) && day.stdout.contains("0 differ"), "{day:?}");
     let report = shell.run(&["carbon", "report", "--file", file]);
     assert!(report.code == Some(0) && day.stdout.contains(report.stdout.trim()), "{report:?}");
-    // One line changed by one unit, and it is told.
+    // A change of 1 uFTNS in one row is detected.
     let mut book: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
     let premium = book["uses"][0]["premium_uftns"].as_u64().unwrap();
     book["uses"][0]["premium_uftns"] = Value::from(premium + 1);

@@ -1,4 +1,4 @@
-//! The ledger of a node that is gone goes on as a file: whoever begins with it holds its history and answers for it.
+//! Ledger export and import: a new node starts from the archive of a lost node and serves its history.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,11 @@ use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::program::program;
 use mesh30k_tests::wait::wait_until;
 
-/// An observer; nodes 1 to 4 are the founders.
+/// The observer that the test removes permanently. Nodes 1 to 4 are the genesis validators.
 const GONE: u32 = 5;
 
 #[test]
-fn a_new_node_begins_with_the_history_of_one_that_is_gone() {
+fn new_node_starts_from_exported_history() {
     let mut mesh = TestMesh::start(5, 4, 8);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
@@ -23,7 +23,7 @@ fn a_new_node_begins_with_the_history_of_one_that_is_gone() {
         serde_json::from_str(&ok(&shell, &["ledger", "send", "1", "bob", "--from", "alice", "--json"])).unwrap();
     let id = paid["id"].as_str().unwrap().to_owned();
     mesh.pay(1);
-    mesh.wait_level(GONE, 1);
+    mesh.wait_caught_up(GONE, 1);
     let api = mesh.node(GONE).api_url();
     let receipt = ok(&shell, &["ledger", "receipt", &id, "--api", &api]);
     let alice = mesh.account("alice").to_string();
@@ -54,11 +54,11 @@ fn a_new_node_begins_with_the_history_of_one_that_is_gone() {
     assert_eq!(ok(&shell, &["ledger", "receipt", &id, "--api", &api]), receipt);
     let after: Vec<TransactionRow> = mesh.api(GONE).get(&history).unwrap();
     let ids = |rows: &[TransactionRow]| rows.iter().map(|row| (row.id, row.height)).collect::<Vec<_>>();
-    // What was paid meanwhile comes first.
+    // Newer payments are listed first.
     assert!(ids(&after).ends_with(&ids(&before)), "{after:?}");
     mesh.pay(1);
     let newest = mesh.status(1).unwrap().final_height;
-    // The id alone: each node may hold votes of others for one block, all of them a majority.
+    // Compare only the id, because nodes may hold different quorums of votes for the same block.
     let block = |number| block_id(&mesh.api(number), newest);
     let wanted = block(1).unwrap();
     wait_until("the new node follows", RETURN_MAX, || match block(GONE) {
@@ -68,21 +68,22 @@ fn a_new_node_begins_with_the_history_of_one_that_is_gone() {
     });
 }
 
-/// A line that was changed is refused with its number, a file that is cut short as well, and the node stays as it was.
+/// Checks that a modified file and a truncated file are rejected and leave the node unchanged. The error for the
+/// modified file must give the line number.
 fn refused(shell: &Shell, home: &Path, new: &Path) {
     let whole = fs::read_to_string(home.join("ledger.jsonl")).unwrap();
     let cut = &whole[..whole.len() / 2];
     let changed = whole.replacen("{\"block\":2,", "{\"block\":3,", 1);
-    for (file, why) in [(cut, "the file is cut short"), (changed.as_str(), "line 3, block 2, is refused")] {
+    for (file, why) in [(cut, "the file is truncated"), (changed.as_str(), "invalid block 2 on line 3")] {
         fs::write(home.join("other.jsonl"), file).unwrap();
         let answer = shell.run(&["ledger", "import", "other.jsonl", "--config", text(new)]);
         assert!(answer.code != Some(0) && answer.stderr.contains(why), "{answer:?}");
         let none = shell.run(&["ledger", "export", "none.jsonl", "--config", text(new)]);
-        assert!(none.code != Some(0) && none.stderr.contains("no block is final here yet"), "{none:?}");
+        assert!(none.code != Some(0) && none.stderr.contains("no block is final on this node yet"), "{none:?}");
     }
 }
 
-/// The configuration of a node in the place of the one that is gone, with a folder and keys of its own.
+/// Writes the configuration of a replacement for the lost node, with its own data directory and keys.
 fn another(mesh: &TestMesh, home: &Path) -> PathBuf {
     let gone = mesh.node(GONE);
     let config = fs::read_to_string(&gone.config).unwrap();

@@ -1,38 +1,41 @@
-//! A disk that fills up: the node says so before it is full, writes nothing, and goes on by itself once there is room. A leader that
-//! is told to stop hands on.
+//! Full disk: the node becomes read-only before the disk is full and resumes automatically when space is freed. Also
+//! tests leadership transfer on shutdown.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use mesh30k_api::client::ClientError;
-use mesh30k_api::client::wallet::WalletError;
 use mesh30k_api::problem::Problem;
+use mesh30k_client::ClientError;
+use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{Height, NodeId, Uftns};
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::wait::{Stopwatch, wait_since, wait_until};
+use mesh30k_tests::speed::SpeedBound;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-/// The small disk, and where this node's lines are on it, MiB.
+/// Size of the test disk, in MiB. The node's free-space thresholds follow.
 const DISK_MIB: u64 = 320;
 const READ_ONLY_MIB: u64 = 96;
 const RESUME_MIB: u64 = 128;
-/// What is left when it has filled up.
+/// The free space that remains after the disk is filled.
 const LEFT_MIB: u64 = 48;
-/// Time until a node has noticed; it looks each two seconds.
+/// The time allowed for a node to notice a change in free space. The node checks every two seconds.
 const NOTICED_MAX: Duration = Duration::from_secs(20);
-/// Time until a new leader is known after the old one was told to stop; a kill costs about a second more than this.
-const HANDED_ON_MAX: Duration = Duration::from_millis(500);
-/// Blocks that were executed before there was no room, and become final without this node.
-const ON_THE_WAY: u64 = 4;
+/// Time limit for all validators to learn the new leader after a graceful stop. Failover after a kill takes about a
+/// second longer.
+const TRANSFER_MAX: Duration = Duration::from_millis(500);
+/// Number of blocks by which a read-only node's final height may still grow. The node executed these blocks before the
+/// disk filled.
+const IN_FLIGHT_BLOCKS: u64 = 4;
 
-/// A file system of its own over a folder, until it is dropped.
+/// A small tmpfs mounted over a directory, unmounted when dropped.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Moves what is in the folder onto it; `None` where nobody may mount.
+    /// Mounts the tmpfs and copies the directory's contents onto it. Returns `None` if mounting is not permitted.
     fn over(folder: &Path) -> Option<Self> {
         let aside = folder.with_extension("aside");
         fs::rename(folder, &aside).unwrap();
@@ -68,18 +71,17 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Also while a killed node still has files open there.
+        // Unmount lazily, because a killed node may still have files open.
         let _ = Command::new("umount").arg("-l").arg(&self.0).status();
     }
 }
 
 #[test]
-fn chaos_of_a_full_disk_stops_nobody_else_and_ends_by_itself() {
+fn full_disk_pauses_only_that_node_until_freed() {
     let mut mesh = TestMesh::start(5, 4, 20);
     let leader = mesh.leader();
     let other = (1..=4).find(|other| *other != leader).unwrap();
-    hands_on(&mut mesh, leader);
-    // A validator and an observer: the two that do different things about it.
+    // Test a validator and an observer, because they react differently.
     for number in [leader, 5] {
         mesh.stop(number);
         let Some(disk) = SmallDisk::over(&mesh.node(number).data_dir.clone()) else {
@@ -90,29 +92,30 @@ fn chaos_of_a_full_disk_stops_nobody_else_and_ends_by_itself() {
         let lines = format!("[node]\ndisk_read_only_mib = {READ_ONLY_MIB}\ndisk_resume_mib = {RESUME_MIB}\n");
         fs::write(&config, fs::read_to_string(&config).unwrap().replacen("[node]\n", &lines, 1)).unwrap();
         mesh.restart(number);
-        mesh.wait_level(number, other);
-        lives_through(&mut mesh, number, other, &disk);
-        // Its folder goes with the disk.
+        mesh.wait_caught_up(number, other);
+        survives_full_disk(&mut mesh, number, other, &disk);
+        // The node's data directory disappears with the tmpfs.
         mesh.kill(number);
     }
 }
 
-/// A leader that is told to stop: another one leads without an election timeout.
-fn hands_on(mesh: &mut TestMesh, leader: u32) {
+/// Checks that a stopping leader transfers leadership without an election timeout.
+fn transfers_leadership(mesh: &mut TestMesh, leader: u32, transfer: &mut SpeedBound) {
     let others: Vec<u32> = (1..=4).filter(|number| *number != leader).collect();
     mesh.stop(leader);
-    let stopped = Stopwatch::start();
-    wait_since(stopped, "another leader", HANDED_ON_MAX, || {
-        let said: Vec<Option<NodeId>> = others.iter().map(|number| mesh.status(*number).unwrap().leader).collect();
-        let is_new = |one: &Option<NodeId>| one.is_some_and(|node| node != NodeId(u64::from(leader)));
-        if said.iter().all(is_new) { Ok(()) } else { Err(format!("{said:?}")) }
+    transfer.measure(|| {
+        wait_until("another leader", OUTCOME_TIMEOUT, || {
+            let said: Vec<Option<NodeId>> = others.iter().map(|number| mesh.status(*number).unwrap().leader).collect();
+            let is_new = |one: &Option<NodeId>| one.is_some_and(|node| node != NodeId(u64::from(leader)));
+            if said.iter().all(is_new) { Ok(()) } else { Err(format!("{said:?}")) }
+        });
     });
     mesh.pay(others[0]);
     mesh.restart(leader);
-    mesh.wait_level(leader, others[0]);
+    mesh.wait_caught_up(leader, others[0]);
 }
 
-fn lives_through(mesh: &mut TestMesh, number: u32, other: u32, disk: &SmallDisk) {
+fn survives_full_disk(mesh: &mut TestMesh, number: u32, other: u32, disk: &SmallDisk) {
     assert_eq!(state(mesh, number).as_deref(), Ok("writable"));
     disk.fill();
     wait_until("the node notices", NOTICED_MAX, || is(mesh, number, "read-only"));
@@ -122,27 +125,27 @@ fn lives_through(mesh: &mut TestMesh, number: u32, other: u32, disk: &SmallDisk)
     for part in [path.as_str(), "read-only", "MiB", "node.disk_resume_mib"] {
         assert!(refused.detail.contains(part), "{}", refused.detail);
     }
-    // The others go on without it, and it stands still and says so.
+    // The other nodes continue. This one stops writing and reports that it is read-only.
     for _ in 0..5 {
         mesh.pay(other);
     }
-    assert!(mesh.height(other) > Height(at.0 + ON_THE_WAY), "each payment took a block");
-    assert!(mesh.height(number) <= Height(at.0 + ON_THE_WAY), "it writes nothing");
+    assert!(mesh.height(other) > Height(at.0 + IN_FLIGHT_BLOCKS), "each payment took a block");
+    assert!(mesh.height(number) <= Height(at.0 + IN_FLIGHT_BLOCKS), "it writes nothing");
     let status = mesh.status(number).unwrap();
-    assert!(status.leader != Some(NodeId(u64::from(number))), "it leads nobody");
+    assert!(status.leader != Some(NodeId(u64::from(number))), "the node is not the leader");
     assert!(status.not_ready.iter().any(|reason| reason.contains("read-only")), "{:?}", status.not_ready);
     assert!(mesh.api(number).text("/metrics").unwrap().contains("\nmesh30k_disk_read_only 1\n"));
 
-    // It can be stopped and started like this; nothing changes.
-    assert!(mesh.stop(number), "it leaves when it is told to:\n{}", mesh.log(number));
+    // The node can be restarted in this state and stays read-only.
+    assert!(mesh.stop(number), "the node exits on request:\n{}", mesh.log(number));
     mesh.restart(number);
     wait_until("it is read-only again", NOTICED_MAX, || is(mesh, number, "read-only"));
     mesh.pay(other);
-    assert!(mesh.height(number) <= Height(at.0 + ON_THE_WAY), "it writes nothing");
+    assert!(mesh.height(number) <= Height(at.0 + IN_FLIGHT_BLOCKS), "it writes nothing");
 
     disk.make_room();
     wait_until("it goes on", NOTICED_MAX, || is(mesh, number, "writable"));
-    mesh.wait_level(number, other);
+    mesh.wait_caught_up(number, other);
     mesh.pay(number);
 }
 
@@ -155,7 +158,7 @@ fn is(mesh: &TestMesh, number: u32, wanted: &str) -> Result<(), String> {
     if found == wanted { Ok(()) } else { Err(found) }
 }
 
-/// What the node answers to a payment.
+/// Submits a payment and returns the node's error response.
 fn refusal(mesh: &TestMesh, number: u32) -> Problem {
     let wallet = mesh.wallet("alice", number);
     let transfer = Transfer { to: mesh.account("bob"), amount: Uftns(1), memo: String::new() };
@@ -166,5 +169,19 @@ fn refusal(mesh: &TestMesh, number: u32) -> Problem {
             problem
         }
         other => panic!("a node without room took a payment: {other:?}"),
+    }
+}
+
+mod timing {
+    use super::{SpeedBound, TRANSFER_MAX, TestMesh, transfers_leadership};
+
+    #[test]
+    fn stopped_leader_transfers_leadership_without_election_timeout() {
+        let mut mesh = TestMesh::start(5, 4, 20);
+        let mut transfer = SpeedBound::new("leadership transfer", TRANSFER_MAX);
+        while transfer.needs_attempt() {
+            let leader = mesh.leader();
+            transfers_leadership(&mut mesh, leader, &mut transfer);
+        }
     }
 }

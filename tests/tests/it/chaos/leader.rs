@@ -1,4 +1,4 @@
-//! The leading validator is killed under load, later every node at once.
+//! Kills the leader under load, and later all nodes at once.
 
 use std::time::Duration;
 
@@ -7,36 +7,43 @@ use mesh30k_tests::chain::block;
 use mesh30k_tests::history::Acknowledged;
 use mesh30k_tests::load::Load;
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::wait::{Stopwatch, wait_since};
+use mesh30k_tests::speed::SpeedBound;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
-/// Time until the ledger goes on without its leader.
+/// The time allowed for leader failover.
 const NEW_BLOCK_MAX: Duration = Duration::from_secs(3);
-/// Time for some payments of the load, whatever else the machine does.
+/// The timeout for a batch of payments, generous enough for a busy machine.
 const PAYMENTS_MAX: Duration = Duration::from_secs(60);
 
 #[test]
-fn kill_of_the_leader_and_then_of_everybody_loses_no_acknowledged_payment() {
+fn acknowledged_payments_survive_leader_and_mesh_kill() {
     let mut mesh = TestMesh::start(5, 4, 60);
     let leader = mesh.leader();
     let survivors = mesh.others(leader);
     let observer = 5;
-    // Alice talks to the leader itself and must turn elsewhere; bob's node lives on until everybody is killed.
+    // Alice uses the leader and must fail over. Bob's node keeps running until all nodes are killed.
     let alices: Vec<u32> = [&[leader], &survivors[..]].concat();
     let bobs: Vec<u32> = [&[observer], &survivors[..]].concat();
     let load = Load::start(vec![mesh.client("alice", "bob", &alices), mesh.client("bob", "alice", &bobs)]);
     load.wait_for_more(40, PAYMENTS_MAX);
 
-    mesh.kill(leader);
-    let killed = Stopwatch::start();
-    let before = survivors.iter().map(|number| mesh.height(*number)).max().unwrap();
-    wait_for_block_of_another(&mesh, killed, &survivors, before, NodeId(u64::from(leader)));
-    load.wait_for_more(40, PAYMENTS_MAX);
+    let mut failover = SpeedBound::new("leader failover", NEW_BLOCK_MAX);
+    while failover.needs_attempt() {
+        let leader = mesh.leader();
+        let survivors = mesh.others(leader);
+        mesh.kill(leader);
+        failover.measure(|| {
+            let before = survivors.iter().map(|number| mesh.height(*number)).max().unwrap();
+            wait_for_block_of_another(&mesh, &survivors, before, NodeId(u64::from(leader)));
+        });
+        load.wait_for_more(40, PAYMENTS_MAX);
 
-    mesh.restart(leader);
-    mesh.wait_level(leader, survivors[0]);
-    load.wait_for_more(40, PAYMENTS_MAX);
+        mesh.restart(leader);
+        mesh.wait_caught_up(leader, survivors[0]);
+        load.wait_for_more(40, PAYMENTS_MAX);
+    }
 
-    // Now nobody is left to remember anything that is not on a disk.
+    // Kill all nodes, so that only what is on disk survives.
     for number in mesh.numbers() {
         mesh.kill(number);
     }
@@ -53,15 +60,16 @@ fn kill_of_the_leader_and_then_of_everybody_loses_no_acknowledged_payment() {
         history.count(Acknowledged::Ordered)
     );
     for number in mesh.numbers() {
-        let breaches = history.breaches(&chain, &mesh.balances(number, &["alice", "bob"]));
-        assert!(breaches.is_empty(), "on node {number}: {} breaches:\n{}", breaches.len(), breaches.join("\n"));
+        let violations = history.violations(&chain, &mesh.balances(number, &["alice", "bob"]));
+        assert!(violations.is_empty(), "on node {number}: {} violations:\n{}", violations.len(), violations.join("\n"));
     }
     mesh.pay(observer);
 }
 
-/// A block above `before` that the killed validator did not propose: a block it had under way proves nothing.
-fn wait_for_block_of_another(mesh: &TestMesh, killed: Stopwatch, nodes: &[u32], before: Height, killed_node: NodeId) {
-    wait_since(killed, "a final block of a new leader", NEW_BLOCK_MAX, || {
+/// Waits for a final block above `before` from a new proposer. Blocks from the killed leader do not count, because they
+/// were already in flight.
+fn wait_for_block_of_another(mesh: &TestMesh, nodes: &[u32], before: Height, killed_node: NodeId) {
+    wait_until("a final block of a new leader", OUTCOME_TIMEOUT, || {
         let (mut tip, mut is_new) = (before, false);
         for number in nodes {
             let height = mesh.status(*number).map_err(|error| error.to_string())?.final_height;

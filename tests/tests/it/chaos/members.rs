@@ -1,39 +1,43 @@
-//! A sector's coordinator is killed, then an observer under load.
+//! Kills a sector's coordinator, and then an observer under load.
 
 use std::time::Duration;
 
-use mesh30k_api::client::events::{EventOrder, start, wait};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::mesh::{AgentRow, SectorRow};
-use mesh30k_core::event::{EVERYBODY_PPM, Strategy};
+use mesh30k_arrival_core::event::{ALL_AGENTS_PPM, Strategy};
+use mesh30k_client::events::{EventRequest, start, wait};
 use mesh30k_ledger::types::{AgentClass, Height, NodeId};
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::history::Acknowledged;
 use mesh30k_tests::load::Load;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
-use mesh30k_tests::wait::{Stopwatch, wait_since, wait_until};
+use mesh30k_tests::speed::SpeedBound;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
 
-/// Agents of the mesh, five nodes of twelve: they fit into one sector.
+/// The total number of agents: 12 on each of five nodes, all in one sector.
 const AGENTS: usize = 60;
-/// Time until a sector has another coordinator and every other node knows it.
+/// The time allowed for all other nodes to learn of a new coordinator.
 const COORDINATOR_MAX: Duration = Duration::from_secs(5);
-/// Time until the clusters that a killed node led are led by their deputies.
+/// Time limit for deputies to take over the killed node's clusters.
 const LEADS_MAX: Duration = Duration::from_secs(30);
-/// Time until the mesh can plan right after that.
+/// The time allowed for the mesh to plan a cascade after the kill.
 const PLAN_MAX: Duration = Duration::from_secs(10);
-/// Time from T to the summary.
+/// Timeout for the summary, measured from the event's target time.
 const SUMMARY_MAX: Duration = Duration::from_secs(30);
-/// Blocks an observer misses.
+/// Number of blocks produced while the observer is down.
 const MISSED_BLOCKS: u64 = 20;
 
 #[test]
-fn kill_of_a_coordinator_and_of_an_observer_is_survived() {
+fn mesh_survives_coordinator_and_observer_kill() {
     let mut mesh = TestMesh::start(5, 4, AGENTS as u32);
-    coordinator(&mut mesh);
+    let mut failover = SpeedBound::new("coordinator failover", COORDINATOR_MAX);
+    while failover.needs_attempt() {
+        coordinator(&mut mesh, &mut failover);
+    }
     observer(&mut mesh);
 }
 
-fn coordinator(mesh: &mut TestMesh) {
+fn coordinator(mesh: &mut TestMesh, failover: &mut SpeedBound) {
     let first = sector(mesh, 1).unwrap();
     let id = first.coordinator.expect("a formed mesh has coordinators");
     let number = mesh.number_of(id);
@@ -47,18 +51,21 @@ fn coordinator(mesh: &mut TestMesh) {
 
     mesh.kill(number);
     let killed = Stopwatch::start();
-    wait_since(killed, "every other node knows another coordinator", COORDINATOR_MAX, || {
-        for other in &others {
-            let seen = sector(mesh, *other)?;
-            if seen.coordinator.is_none_or(|coordinator| coordinator == id) {
-                return Err(format!("node {other} says {:?}, term {}", seen.coordinator, seen.term));
+    failover.measure(|| {
+        wait_until("every other node knows another coordinator", OUTCOME_TIMEOUT, || {
+            for other in &others {
+                let seen = sector(mesh, *other)?;
+                if seen.coordinator.is_none_or(|coordinator| coordinator == id) {
+                    return Err(format!("node {other} says {:?}, term {}", seen.coordinator, seen.term));
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        });
     });
     let missing = machines(Some(id));
     assert!(missing > 0, "the killed node hosts machines");
-    // At once: clusters that the killed node led are silent until their leases end, and are counted as what they are.
+    // Run a cascade immediately. The killed node's clusters do not respond until their leases expire, and the report
+    // must show that.
     let report = cascade(mesh, others[0]);
     whole(&report, machines(None), missing);
     let is_led = |row: &AgentRow| first.clusters.iter().any(|c| c.cluster == row.cluster && c.lead != Some(id));
@@ -75,7 +82,7 @@ fn coordinator(mesh: &mut TestMesh) {
     assert!(report.ready * 2 >= there, "{there} machines are there: {report:?}");
 
     mesh.restart(number);
-    mesh.wait_level(number, others[0]);
+    mesh.wait_caught_up(number, others[0]);
     wait_until("every agent is active again", RETURN_MAX, || {
         let seen = sector(mesh, number)?;
         if seen.active == AGENTS { Ok(()) } else { Err(format!("{} of {AGENTS} are", seen.active)) }
@@ -83,9 +90,10 @@ fn coordinator(mesh: &mut TestMesh) {
     let _ = mesh.wait_same_chain();
 }
 
-/// A report whose denominators are whole and that counts the missing as missing, unless a standby was sent for them.
-fn whole(report: &EventReport, everybody: u64, missing: u64) {
-    assert_eq!(report.enrolled, everybody, "the denominator is everybody: {report:?}");
+/// Asserts that the report's totals include all agents. A missing agent must be counted as not ready (`transit`) unless
+/// a standby replaced it.
+fn whole(report: &EventReport, all_agents: u64, missing: u64) {
+    assert_eq!(report.enrolled, all_agents, "the denominator counts all agents: {report:?}");
     assert_eq!(report.ready + report.conflict + report.transit, report.enrolled, "{report:?}");
     assert!(report.transit + report.hedged >= missing, "{missing} agents are gone: {report:?}");
     for row in &report.classes {
@@ -106,15 +114,15 @@ fn observer(mesh: &mut TestMesh) {
         if height >= missed { Ok(()) } else { Err(format!("they are at {height}")) }
     });
     mesh.restart(observer);
-    mesh.wait_level(observer, 1);
+    mesh.wait_caught_up(observer, 1);
     let history = load.finish();
     let chain = mesh.wait_same_chain();
     assert_eq!(history.count(Acknowledged::Final), history.payments.len());
-    let breaches = history.breaches(&chain, &mesh.balances(observer, &["alice", "bob"]));
-    assert!(breaches.is_empty(), "{} breaches:\n{}", breaches.len(), breaches.join("\n"));
+    let violations = history.violations(&chain, &mesh.balances(observer, &["alice", "bob"]));
+    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }
 
-/// The only sector, as a node sees it.
+/// Returns the mesh's only sector, as reported by a node.
 fn sector(mesh: &TestMesh, number: u32) -> Result<SectorRow, String> {
     let tree = mesh.tree(number).map_err(|error| error.to_string())?;
     match &tree.sectors[..] {
@@ -125,7 +133,7 @@ fn sector(mesh: &TestMesh, number: u32) -> Result<SectorRow, String> {
 
 fn cascade(mesh: &TestMesh, number: u32) -> EventReport {
     let operator = mesh.wallet(OPERATOR, number);
-    let order = EventOrder { sure_ppm: Some(EVERYBODY_PPM), ..EventOrder::cascade(Strategy::Hold) };
+    let order = EventRequest { confidence_ppm: Some(ALL_AGENTS_PPM), ..EventRequest::cascade(Strategy::Hold) };
     let started = wait_until("the mesh plans a cascade", PLAN_MAX, || {
         start(&operator, &order).map_err(|error| error.to_string())
     });

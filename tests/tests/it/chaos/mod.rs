@@ -1,16 +1,21 @@
-//! Nodes that are killed, wiped or missing while they work. Every test starts real processes; each guards one promise:
+//! Chaos tests: real node processes are killed, wiped or absent while the mesh is working. Each module tests one
+//! guarantee:
 //!
-//! - `archive`: a new node begins with the exported ledger of one that is gone, history and all;
-//! - `full_disk`: a node without room stops writing, says so, and goes on by itself; a stopped leader hands on;
-//! - `leader`: the ledger goes on, and what was acknowledged stays (how to see it fail: `tests/README.md`);
-//! - `members`: a sector re-elects, a cascade counts the missing as missing, an observer catches up;
-//! - `moved`: validators that all have new addresses find each other again, whoever of them is missing;
-//! - `output`: a node goes on though nobody reads what it says;
-//! - `panics`: a panic in any part of a node is named, and the mesh goes on;
-//! - `recovery`: the documented commands let a mesh go on that lost two of four validators for good;
-//! - `seats`: a newcomer's votes count, a founder's no more, and no block is missing in between;
-//! - `upgrade`: the rules change under load and nothing is lost; nodes of the past stop, say what to do, and come back updated;
-//! - `wiped`: who forgot what it signed does not come back under its old id (how to see it fail: `tests/README.md`).
+//! - `archive`: a new node starts from the exported ledger of a lost node, including its history.
+//! - `full_disk`: a node that is out of space stops writing, reports it and resumes automatically. A stopping leader
+//!   transfers leadership.
+//! - `leader`: the ledger fails over, and acknowledged payments are durable.
+//! - `members`: a sector elects a new coordinator, a cascade reports missing agents, and an observer catches up.
+//! - `moved`: validators reconnect after all of them change address, even without the bootstrap node.
+//! - `output`: a node keeps running when its output is not read.
+//! - `panics`: a panic in any task of a node is logged, and the mesh continues.
+//! - `recovery`: the documented commands recover a mesh that permanently lost two of four validators.
+//! - `seats`: validators are added and removed without losing a block.
+//! - `upgrade`: a protocol upgrade under load loses no payments. Outdated nodes stop, explain the fix and rejoin once
+//!   updated.
+//! - `wiped`: a validator that lost its sign log cannot rejoin under its old id.
+//!
+//! `tests/README.md` explains how to make `leader` and `wiped` fail on purpose.
 
 mod archive;
 mod full_disk;

@@ -1,4 +1,5 @@
-//! All validators move to new addresses; the ledger knows them there, so that nobody hangs on the one who was named to begin with.
+//! All validators move to new addresses and publish them on the ledger. They must then reconnect without the bootstrap
+//! node.
 
 use std::fs;
 
@@ -7,7 +8,7 @@ use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::wait_until;
 
 #[test]
-fn validators_that_moved_find_each_other_without_the_one_they_began_with() {
+fn moved_validators_reconnect_without_bootstrap_node() {
     let mut mesh = TestMesh::start(4, 4, 8);
     let numbers = mesh.numbers();
     let nonce = |mesh: &TestMesh, number: u32| {
@@ -15,7 +16,7 @@ fn validators_that_moved_find_each_other_without_the_one_they_began_with() {
         mesh.api(2).account(&account).map(|row| row.next_nonce)
     };
     let before: Vec<u64> = numbers.iter().map(|number| nonce(&mesh, *number).unwrap()).collect();
-    // While the nodes hold their old ports, so that the new ones differ.
+    // Pick the new ports while the nodes still hold the old ones, so that they differ.
     let mut free = Ports::default();
     let ports: Vec<u16> = numbers.iter().map(|_| free.free().unwrap()).collect();
     numbers.iter().for_each(|number| mesh.kill(*number));
@@ -33,7 +34,7 @@ fn validators_that_moved_find_each_other_without_the_one_they_began_with() {
         fs::write(&node.config, config.lines().map(moved).collect::<Vec<_>>().join("\n")).unwrap();
     }
     numbers.iter().for_each(|number| mesh.restart(*number));
-    wait_until("each told the ledger where it is now", RETURN_MAX, || {
+    wait_until("each node has published its new address on the ledger", RETURN_MAX, || {
         let now: Result<Vec<u64>, _> = numbers.iter().map(|number| nonce(&mesh, *number)).collect();
         let now = now.map_err(|error| error.to_string())?;
         let have_told = now.iter().zip(&before).all(|(now, before)| now > before);

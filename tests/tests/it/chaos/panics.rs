@@ -1,23 +1,22 @@
-//! A panic in each part of a running node in turn, whichever parts there are: its log names it, the part or the process begins again, and
-//! the mesh does its main job.
+//! Injects a panic into each task of a running node in turn. The log must name the task, the task or the process must
+//! restart, and the mesh must complete a cascade again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mesh30k_api::client::events::{EventOrder, run};
-use mesh30k_core::event::Strategy;
-use mesh30k_runtime::supervise::EXIT_BROKEN;
+use mesh30k_arrival_core::event::Strategy;
+use mesh30k_client::events::{EventRequest, run};
+use mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE;
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::wait::{Stopwatch, wait_since, wait_until};
+use mesh30k_tests::speed::SpeedBound;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
 
-/// Time until a panic shows.
-const SEEN_MAX: Duration = Duration::from_secs(5);
-/// Time until the mesh does its main job again, from when the part or the process was begun again.
+/// The time allowed for the mesh to complete a cascade after the task or process restarts.
 const BACK_MAX: Duration = Duration::from_secs(10);
 
 #[test]
-fn a_panic_in_any_part_of_a_node_is_named_and_the_mesh_goes_on() {
+fn task_panic_is_logged_and_mesh_recovers() {
     let mut mesh = TestMesh::start(5, 4, 20);
     let mut holders: BTreeMap<String, Vec<u32>> = BTreeMap::new();
     for number in mesh.numbers() {
@@ -27,35 +26,42 @@ fn a_panic_in_any_part_of_a_node_is_named_and_the_mesh_goes_on() {
     }
     assert!(holders.len() > 20, "{holders:?}");
     for (turn, (task, nodes)) in holders.iter().enumerate() {
-        panics(&mut mesh, task, nodes[turn % nodes.len()]);
+        let mut recovery = SpeedBound::new(&format!("recovery from a panic in {task}"), BACK_MAX);
+        while recovery.needs_attempt() {
+            panics(&mut mesh, task, nodes[turn % nodes.len()], &mut recovery);
+        }
     }
     let _ = mesh.wait_same_chain();
 }
 
-fn panics(mesh: &mut TestMesh, task: &str, number: u32) {
+fn panics(mesh: &mut TestMesh, task: &str, number: u32, recovery: &mut SpeedBound) {
     let begun = Stopwatch::start();
-    // Where the process ends its answer may not come any more.
+    let earlier = mesh.log(number).len();
+    // The response may be lost if the process exits.
     let _ = mesh.api(number).post::<_, ()>(&format!("/v1/harness/tasks/{task}/panic"), &());
-    let sentence = format!("panicked: planted in {task}");
-    wait_until(&format!("node {number} names the panic"), SEEN_MAX, || {
-        if mesh.log(number).contains(&sentence) { Ok(()) } else { Err(format!("no `{sentence}`")) }
+    let sentence = format!("panicked: injected panic in {task}");
+    wait_until(&format!("node {number} names the panic"), OUTCOME_TIMEOUT, || {
+        if mesh.log(number)[earlier..].contains(&sentence) { Ok(()) } else { Err(format!("no `{sentence}`")) }
     });
-    let goes_on = format!("it begins anew task=\"{task}\"");
-    let ended = wait_until(&format!("{task} or node {number} ends"), SEEN_MAX, || match mesh.ended(number) {
+    let goes_on = format!("restarting task task=\"{task}\"");
+    let ended = wait_until(&format!("{task} or node {number} ends"), OUTCOME_TIMEOUT, || match mesh.ended(number) {
         Some(status) => Ok(Some(status)),
-        None if mesh.log(number).contains(&goes_on) => Ok(None),
-        None => Err("it neither begins anew nor ends the process".to_owned()),
+        None if mesh.log(number)[earlier..].contains(&goes_on) => Ok(None),
+        None => Err("the task has not restarted and the process has not exited".to_owned()),
     });
     if let Some(status) = ended {
-        assert_eq!(status.code(), Some(EXIT_BROKEN), "{task}: {status}");
+        assert_eq!(status.code(), Some(EXIT_CRITICAL_FAILURE), "{task}: {status}");
         mesh.restart(number);
     }
     let again = Stopwatch::start();
-    wait_since(again, &format!("the main job after a panic in {task} of node {number}"), BACK_MAX, || {
-        let operator = mesh.status(number).map(|_| mesh.wallet(OPERATOR, number)).map_err(|error| error.to_string())?;
-        let order = EventOrder::cascade(Strategy::Hold);
-        let (_, report) = run(&operator, &order, BACK_MAX).map_err(|error| error.to_string())?;
-        if report.transit == 0 { Ok(()) } else { Err(format!("{report:?}")) }
+    recovery.measure(|| {
+        wait_until(&format!("the demo after a panic in {task} of node {number}"), OUTCOME_TIMEOUT, || {
+            let operator =
+                mesh.status(number).map(|_| mesh.wallet(OPERATOR, number)).map_err(|error| error.to_string())?;
+            let order = EventRequest::cascade(Strategy::Hold);
+            let (_, report) = run(&operator, &order, BACK_MAX).map_err(|error| error.to_string())?;
+            if report.transit == 0 { Ok(()) } else { Err(format!("{report:?}")) }
+        });
     });
     mesh.pay(number);
     eprintln!(

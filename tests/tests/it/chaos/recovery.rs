@@ -1,4 +1,5 @@
-//! Two of four validators are lost for good: the operators' order, typed as documented, and the chain goes on.
+//! Disaster recovery: two of four validators are permanently lost, and the documented restart commands resume the
+//! chain.
 
 use std::path::Path;
 
@@ -8,25 +9,25 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::wait_until;
 
-/// An observer that is away all the while, and that nobody tells of the order.
+/// An observer that is offline during the recovery and is not given the restart command.
 const AWAY: u32 = 6;
-/// Two validators that are left, and an observer.
+/// The two surviving validators and one observer.
 const LEFT: [u32; 3] = [1, 2, 5];
 
 #[test]
-fn a_lost_majority_is_recovered_by_the_documented_commands() {
+fn documented_commands_recover_lost_quorum() {
     let mut mesh = TestMesh::start(6, 4, 8);
     mesh.kill(AWAY);
     mesh.pay(1);
     mesh.kill(3);
     mesh.kill(4);
-    // The two that are left come to the same final block, and nothing more becomes final.
+    // The survivors reach the same final block, and then the chain halts.
     let heights = |mesh: &TestMesh| LEFT.map(|number| mesh.height(number));
     let mut last = (heights(&mesh), 0);
-    let stuck = wait_until("the chain stands still", RETURN_MAX, || {
+    let stuck = wait_until("the chain halts", RETURN_MAX, || {
         let now = heights(&mesh);
         last = if now == last.0 { (now, last.1 + 1) } else { (now, 0) };
-        // So many looks without a block, where an idle chain makes one every five seconds.
+        // The chain has halted after 300 polls (over 7 s) without a block. An idle chain has one every 5 s.
         if last.1 >= 300 && now.iter().all(|height| *height == now[0]) { Ok(now[0]) } else { Err(format!("{last:?}")) }
     });
     let before = ids(&mesh, 1, stuck);
@@ -40,16 +41,16 @@ fn a_lost_majority_is_recovered_by_the_documented_commands() {
     for number in [1, 2] {
         let out = format!("node-{number}.json");
         let said = ok(&shell, &["node", "recover", "state", "--config", &config(number), "--out", &out]);
-        assert!(said.contains(&format!("node {number} stands on final block")), "{said}");
+        assert!(said.contains(&format!("node {number} is at final block")), "{said}");
     }
     let none = shell.run(&["node", "recover", "state", "--config", &config(5), "--out", "node-5.json"]);
-    assert!(none.code != Some(0) && none.stderr.contains("is no validator"), "{none:?}");
+    assert!(none.code != Some(0) && none.stderr.contains("is not a validator"), "{none:?}");
 
     let statements = ["--statement", "node-1.json", "--statement", "node-2.json", "--out", "order.json"];
     ok(&shell, &[&["node", "recover", "order", "--config", &config(1)][..], &statements].concat());
     let unsigned = shell.run(&["node", "recover", "apply", "order.json", "--config", &config(1)]);
     assert!(
-        unsigned.code != Some(0) && unsigned.stderr.contains("0 operators signed validly, 1 are needed"),
+        unsigned.code != Some(0) && unsigned.stderr.contains("0 valid operator signatures, but 1 are required"),
         "{unsigned:?}"
     );
     let (keys, passphrase) = (text(&mesh.layout().keys_dir()), text(&mesh.layout().passphrase_file()));
@@ -70,22 +71,23 @@ fn a_lost_majority_is_recovered_by_the_documented_commands() {
     mesh.restart(AWAY);
     for number in [2, 5, AWAY] {
         wait_until("it answers", RETURN_MAX, || mesh.status(number).map(|_| ()).map_err(|error| error.to_string()));
-        mesh.wait_level(number, 1);
+        mesh.wait_caught_up(number, 1);
     }
 
-    // The lost ones were only away: of an old round, in which they are two of four.
+    // Restart the two lost validators. They still use the old validator set, in which they cannot reach a quorum.
     mesh.restart(3);
     mesh.restart(4);
     mesh.pay(2);
     for number in [3, 4] {
         wait_until("it answers", RETURN_MAX, || mesh.status(number).map(|_| ()).map_err(|error| error.to_string()));
-        // What is final there is final everywhere: one history, as far as they go.
+        // Their final blocks must be a prefix of the recovered chain.
         let height = mesh.height(number);
         assert_eq!(block_id(&mesh.api(number), height).unwrap(), block_id(&mesh.api(1), height).unwrap());
     }
 }
 
-/// Who holds the genesis and nothing else is proven what happened before and after, and what an account holds now.
+/// Checks that proofs verify with only the genesis as the trust anchor. It uses receipts from before and after the
+/// recovery, and a current account proof.
 fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let genesis = text(&mesh.layout().genesis_file());
     let api = mesh.node(1).api_url();
@@ -107,19 +109,21 @@ fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let held = verify("bob.json");
     assert!(held.contains(&format!("account {bob} holds")) && held.contains(handed), "{held}");
 
-    // Without the order, or with one that no operator signed, the new validators are strangers.
+    // A proof must be rejected if the restart command or its operator signatures are removed.
     let proof: serde_json::Value =
         serde_json::from_slice(&std::fs::read(shell.home().join("bob.json")).unwrap()).unwrap();
-    for (path, empty) in [("/handovers", "bare.json"), ("/handovers/0/restart/signatures", "unsigned.json")] {
+    for (path, empty) in
+        [("/validator_set_changes", "bare.json"), ("/validator_set_changes/0/restart/signatures", "unsigned.json")]
+    {
         let mut changed = proof.clone();
         *changed.pointer_mut(path).unwrap() = serde_json::json!([]);
         std::fs::write(shell.home().join(empty), changed.to_string()).unwrap();
         let refused = shell.run(&["ledger", "verify", empty, "--genesis", &genesis]);
-        assert!(refused.code == Some(1) && refused.stderr.contains("the proof of state proves nothing"), "{refused:?}");
+        assert!(refused.code == Some(1) && refused.stderr.contains("the state proof is invalid"), "{refused:?}");
     }
 }
 
-/// The first transaction in these blocks of node 1.
+/// Returns the first transaction in this range of node 1's blocks.
 fn first_transaction(mesh: &TestMesh, from: u64, to: Height) -> Option<Hash> {
     let mut blocks = (from..=to.0).map(|height| block(&mesh.api(1), Height(height)).unwrap());
     blocks.find_map(|block| block.transactions.first().copied())

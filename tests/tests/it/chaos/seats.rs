@@ -1,5 +1,5 @@
-//! A node gets a validator's seat by vote and another one loses its own, while the ledger goes on; that the newcomer's votes count
-//! shows once a founder is killed.
+//! Validator-set changes on a running ledger: one node is voted in and another is voted out. Killing a genesis
+//! validator shows that the new validator's votes count.
 
 use std::path::Path;
 
@@ -8,37 +8,37 @@ use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
-/// The newcomer; nodes 1 to 4 are the founders.
-const NEWCOMER: u32 = 5;
+/// The node that becomes a validator. Nodes 1 to 4 are the genesis validators.
+const NEW_VALIDATOR: u32 = 5;
 
 #[test]
-fn seats_change_hands_and_the_newcomer_carries_on_for_a_killed_founder() {
-    let mut mesh = TestMesh::start(5, 4, 8);
+fn new_validator_replaces_killed_founder() {
+    let mut mesh = TestMesh::start_for_voting(5, 4, 8);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
-    assert_eq!(role(&mesh, NEWCOMER), "observer");
-    let config = mesh.node(NEWCOMER).config.display().to_string();
+    assert_eq!(role(&mesh, NEW_VALIDATOR), "observer");
+    let config = mesh.node(NEW_VALIDATOR).config.display().to_string();
     let identity = json(&shell, &["node", "identity", "--config", &config]);
-    let newcomer = mesh.status(NEWCOMER).unwrap().node.unwrap().to_string();
+    let newcomer = mesh.status(NEW_VALIDATOR).unwrap().node.unwrap().to_string();
     let seat = ["gov", "seat", &newcomer, identity["validator_key"].as_str().unwrap()];
     decide(&shell, &seat);
     let reason = wait_until("a node that has bonded nothing gets no seat", RETURN_MAX, || {
         let said = json(&shell, &["gov", "show", "1"]);
         if said["status"] == "Failed" { Ok(said["reason"].as_str().unwrap().to_owned()) } else { Err(said.to_string()) }
     });
-    assert!(reason.contains("100.000000 FTNS bonded as validator are needed"), "{reason}");
-    let account_key = mesh.node(NEWCOMER).data_dir.join("keys/account.key").display().to_string();
+    assert!(reason.contains("insufficient validator stake: 100.000000 FTNS required"), "{reason}");
+    let account_key = mesh.node(NEW_VALIDATOR).data_dir.join("keys/account.key").display().to_string();
     json(&shell, &["ledger", "send", "150", identity["account"].as_str().unwrap(), "--from", "alice"]);
-    json(&shell, &["stake", "add", "100", "--duty", "validator", "--key", &account_key]);
+    json(&shell, &["stake", "add", "100", "--role", "validator", "--key", &account_key]);
     decide(&shell, &seat);
-    wait_role(&mesh, NEWCOMER, "validator");
-    mesh.pay(NEWCOMER);
+    wait_role(&mesh, NEW_VALIDATOR, "validator");
+    mesh.pay(NEW_VALIDATOR);
 
-    // Four of five agree: without the newcomer there would be three.
+    // The quorum is four of five. Without the new validator only three would be left.
     mesh.kill(2);
     mesh.pay(3);
     mesh.restart(2);
-    mesh.wait_level(2, 3);
+    mesh.wait_caught_up(2, 3);
 
     decide(&shell, &["gov", "unseat", "1"]);
     wait_role(&mesh, 1, "observer");
@@ -47,24 +47,24 @@ fn seats_change_hands_and_the_newcomer_carries_on_for_a_killed_founder() {
     assert_eq!((&set["epoch"], &set["quorum"], nodes.len()), (&2.into(), &3.into(), 4), "{set}");
     receipt_holds(&mesh, &shell, home.path());
     assert!(!nodes.contains(&1.into()) && shell.run(&["gov", "validators"]).stdout.contains(&newcomer), "{set}");
-    // Transactions that come in at whoever lost its seat find their way all the same.
+    // The former validator still forwards the transactions that it receives.
     mesh.pay(1);
     mesh.kill(1);
-    mesh.pay(NEWCOMER);
+    mesh.pay(NEW_VALIDATOR);
     mesh.restart(1);
-    mesh.wait_level(1, NEWCOMER);
+    mesh.wait_caught_up(1, NEW_VALIDATOR);
     assert_eq!(role(&mesh, 1), "observer", "and stays one");
 
-    // A validator that was not there from the beginning finds its place again.
-    mesh.kill(NEWCOMER);
+    // The new validator is not in the genesis, but it must still resume its role after a restart.
+    mesh.kill(NEW_VALIDATOR);
     mesh.pay(3);
-    mesh.restart(NEWCOMER);
-    mesh.wait_level(NEWCOMER, 3);
-    assert_eq!(role(&mesh, NEWCOMER), "validator");
+    mesh.restart(NEW_VALIDATOR);
+    mesh.wait_caught_up(NEW_VALIDATOR, 3);
+    assert_eq!(role(&mesh, NEW_VALIDATOR), "validator");
     let _ = mesh.wait_same_chain();
 }
 
-/// Proposed by alice, and voted for by everybody who owns something.
+/// Proposes a change as Alice and votes yes with all funded accounts.
 fn decide(shell: &Shell, change: &[&str]) {
     let opened = json(shell, &[change, &["--key", "alice"]].concat());
     let proposal = opened["created"][0].as_str().unwrap();
@@ -80,7 +80,7 @@ fn json(shell: &Shell, words: &[&str]) -> Value {
     serde_json::from_str(&answer.stdout).unwrap()
 }
 
-/// A payment certified by the second set after the founders is proven with nothing but the genesis.
+/// Checks that a receipt verifies with only the genesis as the trust anchor, even after two validator-set changes.
 fn receipt_holds(mesh: &TestMesh, shell: &Shell, home: &Path) {
     let paid = json(shell, &["ledger", "send", "1", "bob", "--from", "alice"]);
     let receipt = shell.run(&["ledger", "receipt", paid["id"].as_str().unwrap()]);

@@ -1,11 +1,11 @@
-//! A mesh votes for the next protocol version while payments and events are under way. A validator and an observer play nodes of the past.
+//! Protocol upgrade while payments and events are running. One validator and one observer simulate outdated nodes.
 
 use std::fs;
 use std::time::Duration;
 
-use mesh30k_api::client::events::{EventOrder, start, wait};
-use mesh30k_api::client::wallet::Wallet;
-use mesh30k_core::event::{EVERYBODY_PPM, Strategy};
+use mesh30k_arrival_core::event::{ALL_AGENTS_PPM, Strategy};
+use mesh30k_client::events::{EventRequest, start, wait};
+use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
@@ -17,13 +17,14 @@ use mesh30k_tests::load::Load;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::wait_until;
 
-/// The last of six validators, which are the fewest that may leave one behind, and the observer.
+/// The outdated nodes: the last of six validators, and the observer. Six is the smallest validator set that can upgrade
+/// while one member is outdated.
 const PAST: [u32; 2] = [6, 7];
 const OLD_PROGRAM: &str = "\n[ledger]\nprotocol_version_max = 1\n";
-const REMEDY: &str = "install a newer mesh30k and start it on the same data directory";
+const REMEDY: &str = "install a newer mesh30k and start it with the same data directory";
 
 #[test]
-fn an_upgrade_under_load_loses_nothing_and_who_stays_behind_says_what_to_do() {
+fn upgrade_under_load_stops_only_outdated_nodes() {
     let mut mesh = TestMesh::start_with(7, 6, 140, |layout| {
         for node in layout.nodes.iter().filter(|node| PAST.contains(&node.number)) {
             fs::write(&node.config, fs::read_to_string(&node.config).unwrap() + OLD_PROGRAM).unwrap();
@@ -65,24 +66,25 @@ fn an_upgrade_under_load_loses_nothing_and_who_stays_behind_says_what_to_do() {
     assert!(refused.contains("control character"), "{refused}");
     assert_eq!(mesh.status(PAST[0]).unwrap().role, "validator");
     assert_eq!(history.count(Acknowledged::Final), history.payments.len());
-    let breaches = history.breaches(&mesh.wait_same_chain(), &mesh.balances(PAST[0], &["alice", "bob"]));
-    assert!(breaches.is_empty(), "{} breaches:\n{}", breaches.len(), breaches.join("\n"));
+    let violations = history.violations(&mesh.wait_same_chain(), &mesh.balances(PAST[0], &["alice", "bob"]));
+    assert!(violations.is_empty(), "{} violations:\n{}", violations.len(), violations.join("\n"));
 }
 
-/// Of version 2, under a title that only version 1 takes.
+/// Returns a proposal to upgrade to protocol version 2. Its title contains a tab, which only version 1 accepts.
 fn proposal() -> Operation {
     let kind = ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::ProtocolVersion, value: 2 }]);
     Operation::Propose(Propose { title: "version\t2".into(), kind })
 }
 
 fn cascade(operator: &Wallet) {
-    // A late summary, for this machine is busy with seven nodes: what is checked is who takes part, not how exactly they arrive.
-    let order = EventOrder {
-        // Without the two that stay behind the mesh soon refuses ordinary events.
+    // Allow extra time for the summary, because seven nodes load this machine. The test checks participation, not
+    // timing.
+    let order = EventRequest {
+        // Use a higher priority. Once the two outdated nodes stop, the mesh soon refuses events of normal priority.
         priority: 2,
-        sure_ppm: Some(EVERYBODY_PPM),
+        confidence_ppm: Some(ALL_AGENTS_PPM),
         summary_after: Duration::from_secs(3),
-        ..EventOrder::cascade(Strategy::Hold)
+        ..EventRequest::cascade(Strategy::Hold)
     };
     let started = wait_until("the mesh plans a cascade", RETURN_MAX, || {
         start(operator, &order).map_err(|error| error.to_string())
@@ -105,6 +107,6 @@ fn has_stopped_and_says_why(mesh: &TestMesh, number: u32) {
         mesh.api(number).text("/readyz").unwrap_err().to_string(),
         mesh.wallet(OPERATOR, number).execute(proposal(), RETURN_MAX).unwrap_err().to_string(),
     ] {
-        assert!(said.contains(REMEDY) && said.contains(&format!("from block {since} on")), "{said}");
+        assert!(said.contains(REMEDY) && said.contains(&format!("from block {since},")), "{said}");
     }
 }

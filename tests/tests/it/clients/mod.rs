@@ -1,4 +1,4 @@
-//! The official clients of MCP and of OpenAI buy from a real model on another node, by the commands of the book.
+//! The official MCP and OpenAI clients buy inference from a real model on another node, using the documented commands.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,24 +9,25 @@ use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 
 const START_MAX: Duration = Duration::from_secs(60);
-/// On one core, and the small context ends an answer that rambles. Larger batches go through BLAS, which is slower for so small a model.
+/// Command that runs the model on one core. The small context window truncates long replies. Larger batches would use
+/// BLAS, which is slower for such a small model.
 const MODEL_SERVER: &str = "exec llama-server --model installed/smollm2.gguf --alias smollm2 --port 0 --threads 1 \
                             --parallel 1 --ctx-size 256 --ubatch-size 16 --temp 0";
 
 #[test]
-fn official_clients_buy_from_a_real_model_as_the_book_says() {
+fn official_clients_buy_inference_as_documented() {
     let Some(installed) = installed() else {
-        eprintln!("NOT TESTED: MCP and /openai/v1, for the official clients are not here (.tools/clients.sh)");
+        eprintln!("NOT TESTED: MCP and /openai/v1; the official clients are not installed (run .tools/clients.sh)");
         return;
     };
     let setup = Setup { mesh: TestMesh::start(2, 1, 4), home: tempfile::tempdir().unwrap(), installed };
     let _agents = setup.attach();
 
-    let said = setup.follow("openai", include_str!("../../../../docs/operating/openai.md"));
+    let said = setup.follow("openai", include_str!("../../../../docs/guides/openai.md"));
     for wanted in ["models: smollm2\n", "Paris", "tokens for", "Rome"] {
         assert!(said.contains(wanted), "`{wanted}` is not in: {said}");
     }
-    let said = setup.follow("mcp", include_str!("../../../../docs/operating/mcp.md"));
+    let said = setup.follow("mcp", include_str!("../../../../docs/guides/mcp.md"));
     for wanted in ["Paris", r#""payment":"#, r#""name":"smollm2""#, r#""limit_uftns":5000000"#] {
         assert!(said.contains(wanted), "`{wanted}` is not in: {said}");
     }
@@ -35,7 +36,7 @@ fn official_clients_buy_from_a_real_model_as_the_book_says() {
     succeeds(&shell, "exec python3 promises.py");
 }
 
-/// Where `.tools/clients.sh` has put everything, if it has.
+/// Returns the directory installed by `.tools/clients.sh`, if the installation is complete.
 fn installed() -> Option<PathBuf> {
     let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")))?;
     Some(cache.join("mesh30k/clients")).filter(|folder| folder.join("complete").is_file())
@@ -48,7 +49,7 @@ struct Setup {
 }
 
 impl Setup {
-    /// A terminal in a folder of its own, beside this node.
+    /// Returns a shell with its own directory, connected to `node`.
     fn shell(&self, name: &str, node: u32) -> Shell {
         let home = self.home.path().join(name);
         fs::create_dir(&home).unwrap();
@@ -61,7 +62,7 @@ impl Setup {
             .with("no_proxy", "127.0.0.1")
     }
 
-    /// The model at node 2, and at node 1 a program that repeats whatever is not "fail".
+    /// Attaches the model to node 2 and an echo program to node 1. The program echoes any input except "fail".
     fn attach(&self) -> [Background; 3] {
         let server = self.shell("server", 2).paste("job", MODEL_SERVER);
         let echo = self.shell("echo", 1).paste("job", "exec mesh30k agent attach echo --no-trial -- grep -vx fail");
@@ -79,7 +80,8 @@ impl Setup {
         [echo, model, server]
     }
 
-    /// Saves the programs of a page under the names in their first lines, and runs its commands.
+    /// Follows a documentation page: saves its example programs, then runs its shell commands. A program's first line
+    /// gives its file name.
     fn follow(&self, name: &str, page: &str) -> String {
         let (shell, mut commands) = (self.shell(name, 1), String::new());
         let page = page.replace("http://127.0.0.1:7400", &self.mesh.node(1).api_url());

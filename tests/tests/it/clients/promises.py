@@ -1,4 +1,4 @@
-"""What the book promises beyond its examples, seen through the official clients. mod.rs sets the scene."""
+"""Tests documented guarantees that the examples do not cover, through the official clients. mod.rs starts the mesh."""
 
 import asyncio
 import os
@@ -41,7 +41,7 @@ def refused(status, words, token, **options):
 
 
 async def call(mesh, tool, **arguments):
-    """What a tool comes to in the end, or its refusal as text."""
+    """Calls a tool and returns its final result, or its error message."""
     result = await mesh.call_tool(tool, arguments)
     if result.is_error:
         return result.content[0].text
@@ -55,17 +55,17 @@ async def done(mesh, tool, **arguments):
     return answer
 
 
-def a_repeated_chat_is_paid_once_and_a_refused_one_never():
+def chats_are_idempotent_and_refusals_are_free():
     token, poor = shell("mesh30k token new once --spend 5"), shell("mesh30k token new poor --spend 0.001")
     key = {"Idempotency-Key": "first"}
     reply = chat(token, extra_headers=key)
     same((reply.choices[0].finish_reason, reply.usage.completion_tokens), ("length", 3))
     text, _, usage = chat(token, extra_headers=key, stream=True, stream_options={"include_usage": True})
     same((text.id, text.choices[0].delta.content, usage.usage), (reply.id, reply.choices[0].message.content, reply.usage))
-    refused(409, "something else", token, extra_headers=key, seed=1)
+    refused(409, "belongs to another request", token, extra_headers=key, seed=1)
     refused(404, "called nobody", token, model="nobody")
     refused(400, "`n`", token, n=2)
-    refused(403, "other origins", token, extra_headers={"Origin": "http://evil.example"})
+    refused(403, "cross-origin", token, extra_headers={"Origin": "http://evil.example"})
     refused(401, "token", "guessed")
     refused(422, "0.001000 FTNS", poor)
     same((spent(token), spent(poor)), (reply.mesh30k["cost_uftns"], 0))
@@ -74,7 +74,7 @@ def a_repeated_chat_is_paid_once_and_a_refused_one_never():
     refused(401, "token", token)
 
 
-async def tasks_side_by_side_are_paid_once_each_and_a_failed_one_costs_fees():
+async def concurrent_tasks_are_paid_once_and_failures_cost_fees():
     token = shell("mesh30k token new many --spend 5")
     http = httpx2.AsyncClient(headers=bearer(token), timeout=60)
     async with http, Client(streamable_http_client(f"{API}/mcp", http_client=http)) as mesh:
@@ -90,7 +90,7 @@ async def tasks_side_by_side_are_paid_once_each_and_a_failed_one_costs_fees():
         return (await done(mesh, "balance"))["account"]
 
 
-async def an_older_client_without_a_token_only_looks(account):
+async def legacy_client_without_token_is_read_only(account):
     server = StdioServerParameters(command="mesh30k", args=["mcp"], env=dict(os.environ))
     async with Client(server, mode="legacy") as mesh:
         tools = (await mesh.list_tools()).tools
@@ -111,9 +111,9 @@ async def an_older_client_without_a_token_only_looks(account):
 
 
 async def main():
-    account = await tasks_side_by_side_are_paid_once_each_and_a_failed_one_costs_fees()
-    await an_older_client_without_a_token_only_looks(account)
+    account = await concurrent_tasks_are_paid_once_and_failures_cost_fees()
+    await legacy_client_without_token_is_read_only(account)
 
 
-a_repeated_chat_is_paid_once_and_a_refused_one_never()
+chats_are_idempotent_and_refusals_are_free()
 asyncio.run(main())

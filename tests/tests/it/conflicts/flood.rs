@@ -1,31 +1,35 @@
-//! Ten thousand planted conflicts of all kinds, while first the coordinator is killed and then everybody.
+//! Injects 10,000 conflicts of all kinds, while killing first the coordinator and then all nodes.
 
 use mesh30k_api::conflicts::ConflictChain;
-use mesh30k_api::harness::Plant;
-use mesh30k_core::conflict::{Conflict, ContextPoll, Finding, Observation, SignedTestimony, Testimony};
-use mesh30k_core::event::EventId;
-use mesh30k_core::time::TimeUs;
-use mesh30k_core::wire::Hlc;
+use mesh30k_api::harness::Injection;
+use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId, TimeMs};
+use mesh30k_membership_core::conflict::{
+    ChallengeResponse, Conflict, ContextPoll, Finding, Observation, SignedChallengeResponse,
+};
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{Stopwatch, wait_until};
+use mesh30k_types::time::TimeUs;
+use mesh30k_types::wire::Hlc;
 
-use super::{MINUTE, cases, plant};
+use super::{MINUTE, cases, inject};
 
-const PLANTED: u64 = 10_000;
-/// Their agents are counted from here, and are none of the mesh's.
+const INJECTED: u64 = 10_000;
+/// The first agent id of the injected conflicts. It is above all real agent ids.
 const FIRST_AGENT: u64 = 1_000_000;
 
-/// Every sort of conflict, with the state that it must come to.
+/// Returns every kind of conflict with its expected final state.
 fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
     let (expected, found, signed) = (Hash::of(&[0; 32]), Hash::of(b"wrong"), receipt.report.output);
     let (cause, effect) = (Hlc::default(), Hlc { wall: TimeUs(1), logical: 0 });
-    let right = Testimony { agent: AgentId(0), input: Hash::ZERO, digest: expected, context: expected, cause, effect };
-    let wrong = Testimony { digest: found, context: found, effect: cause, ..right };
-    let [right, wrong] = [right, wrong].map(|testimony| SignedTestimony { testimony, signature: Signature([0; 64]) });
+    let right =
+        ChallengeResponse { agent: AgentId(0), input: Hash::ZERO, digest: expected, context: expected, cause, effect };
+    let wrong = ChallengeResponse { digest: found, context: found, effect: cause, ..right };
+    let [right, wrong] =
+        [right, wrong].map(|response| SignedChallengeResponse { response, signature: Signature([0; 64]) });
     let polled = |answer, agreeing| Finding::Polled { answer, poll: ContextPoll { agreeing, differing: 2 } };
     let digest = || Observation::Digest { event: EventId::new(TimeUs(0), &[0; 32]), expected, said: "no".to_owned() };
     let (probe, context) = (|| Observation::Probe { expected, found }, || Observation::Context { expected, found });
@@ -52,24 +56,24 @@ fn sorts(receipt: TaskReceipt) -> Vec<(Observation, Finding, &'static str)> {
     ]
 }
 
-pub(super) fn ten_thousand_outlive_every_voter(mesh: &mut TestMesh, shell: &Shell) {
+pub(super) fn flood_survives_full_restart(mesh: &mut TestMesh, shell: &Shell) {
     let (before, begun) = (wait_until("a list", MINUTE, || cases(mesh)), Stopwatch::start());
     let sorts = sorts(*before.iter().find_map(|row| row.case.conflict.observation.receipt()).unwrap());
     let make = |(index, (observation, finding, state))| {
         let agent = AgentId(FIRST_AGENT + index);
         (Conflict { at: TimeMs(index), agent, reporter: NodeId(0), observation, finding }, state)
     };
-    let (planted, states): (Vec<Conflict>, Vec<&str>) = (0..PLANTED).zip(sorts.into_iter().cycle()).map(make).unzip();
-    for (turn, some) in planted.chunks(500).enumerate() {
+    let (injected, states): (Vec<Conflict>, Vec<&str>) = (0..INJECTED).zip(sorts.into_iter().cycle()).map(make).unzip();
+    for (turn, some) in injected.chunks(500).enumerate() {
         let coordinator = log(mesh, some);
         if turn == 10 {
             mesh.kill(coordinator);
-            // As if its answer had died with it.
+            // Resend the batch, as if the acknowledgement had been lost in the crash.
             log(mesh, some);
             mesh.restart(coordinator);
         }
     }
-    eprintln!("{PLANTED} conflicts were logged in {:.1?}, an election included", begun.elapsed());
+    eprintln!("{INJECTED} conflicts were logged in {:.1?}, an election included", begun.elapsed());
     mesh.numbers().into_iter().for_each(|number| mesh.kill(number));
     mesh.numbers().into_iter().for_each(|number| mesh.restart(number));
 
@@ -82,8 +86,8 @@ pub(super) fn ten_thousand_outlive_every_voter(mesh: &mut TestMesh, shell: &Shel
         serde_json::from_str(&answer.stdout).map_err(|_| answer.stderr)
     });
     let kept = chain.records.iter().map(|record| &record.case).filter(|case| case.conflict.agent.0 >= FIRST_AGENT);
-    assert_eq!(kept.clone().count(), planted.len());
-    for (case, wanted) in kept.zip(planted.iter().zip(states)) {
+    assert_eq!(kept.clone().count(), injected.len());
+    for (case, wanted) in kept.zip(injected.iter().zip(states)) {
         assert_eq!((&case.conflict, case.state()), wanted);
     }
     wait_until("the status counts them", MINUTE, || {
@@ -92,13 +96,13 @@ pub(super) fn ten_thousand_outlive_every_voter(mesh: &mut TestMesh, shell: &Shel
     });
 }
 
-/// Gives the node that acknowledged them.
+/// Submits the conflicts to the coordinator and returns the number of the node that acknowledged them.
 fn log(mesh: &TestMesh, conflicts: &[Conflict]) -> u32 {
-    let conflicts = Plant::Conflicts { sector: SectorId(0), conflicts: conflicts.to_vec() };
-    let nothing = Plant::Conflicts { sector: SectorId(0), conflicts: Vec::new() };
+    let conflicts = Injection::Conflicts { sector: SectorId(0), conflicts: conflicts.to_vec() };
+    let nothing = Injection::Conflicts { sector: SectorId(0), conflicts: Vec::new() };
     wait_until("a coordinator takes them", MINUTE, || {
         let number =
-            mesh.numbers().into_iter().find(|number| plant(mesh, *number, &nothing).is_ok()).ok_or("none is")?;
-        plant(mesh, number, &conflicts).map(|()| number)
+            mesh.numbers().into_iter().find(|number| inject(mesh, *number, &nothing).is_ok()).ok_or("none is")?;
+        inject(mesh, number, &conflicts).map(|()| number)
     })
 }

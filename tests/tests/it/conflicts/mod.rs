@@ -1,4 +1,5 @@
-//! Agents that lie, forge and lose their context, and leads that slander, in real processes.
+//! Conflict detection with real processes. Faulty agents return wrong answers, forge outputs or report a wrong context
+//! hash. Cluster leads make false accusations.
 
 mod flood;
 mod soak;
@@ -7,16 +8,16 @@ use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::Duration;
 
-use mesh30k_api::client::events::{self, EventOrder};
 use mesh30k_api::conflicts::{ConflictList, ConflictRow};
 use mesh30k_api::events::EventReport;
-use mesh30k_api::harness::{Fault, Plant};
+use mesh30k_api::harness::{Fault, Injection};
 use mesh30k_api::mesh::AgentRow;
-use mesh30k_core::conflict::Observation;
-use mesh30k_core::event::{EventKind, Strategy};
+use mesh30k_arrival_core::event::{EventKind, Strategy};
+use mesh30k_client::events::{self, EventRequest};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash};
+use mesh30k_membership_core::conflict::Observation;
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
@@ -24,11 +25,11 @@ use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// Between two questions to a coordinator, which takes only so many.
+/// Delay between queries to a coordinator. It keeps the test within the coordinator's rate limit.
 const PACE: Duration = Duration::from_millis(250);
 
 #[test]
-fn liars_are_quarantined_the_honest_are_not_and_no_conflict_is_lost() {
+fn only_dishonest_agents_are_quarantined() {
     let mut mesh = TestMesh::start(4, 4, 40);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
@@ -36,54 +37,55 @@ fn liars_are_quarantined_the_honest_are_not_and_no_conflict_is_lost() {
     let of = |host| all.iter().filter(|row| row.host.0 == host).map(|row| row.agent).collect::<Vec<_>>();
     let (first, second, third) = (of(1), of(2), of(3));
     let (honest, forger, probed, lost, cheat, loud) = (first[0], second[0], second[1], second[2], third[0], third[1]);
-    // These take their time, and are looked at last.
-    set_fault(&mesh, 2, &[probed], Some(Fault::Lie));
+    // These faults take longest to detect, so inject them first and check them last.
+    set_fault(&mesh, 2, &[probed], Some(Fault::WrongOutput));
     set_fault(&mesh, 2, &[lost], Some(Fault::WrongContext));
     set_fault(&mesh, 4, &of(4), Some(Fault::Paradox));
 
     accuse(&mesh, honest, "dismissed");
-    a_wrong_digest_is_kept_out(&mesh, honest, loud);
-    false_outputs_are_not_handed_on(&mesh, &shell, honest, cheat, forger);
+    wrong_digest_is_excluded(&mesh, honest, loud);
+    false_outputs_are_not_returned(&mesh, &shell, honest, cheat, forger);
     wait_for(&mesh, &[probed], "quarantined");
     assert!(matches!(wait_for(&mesh, &of(4), "upheld").case.conflict.observation, Observation::Paradox { .. }));
     assert!(matches!(wait_for(&mesh, &[lost], "released").case.conflict.observation, Observation::Context { .. }));
     wait_held(&mesh, &[probed, loud, cheat, forger]);
     wait_until("its host says why it gets no work", MINUTE, || {
-        let said = shell.does(&format!("why no-work {probed} --api {}", mesh.node(2).api_url()));
+        let said = shell.run_ok(&format!("why no-work {probed} --api {}", mesh.node(2).api_url()));
         if said.contains("$ mesh30k conflict show") { Ok(()) } else { Err(said) }
     });
 
     set_fault(&mesh, 3, &[loud], None);
     let id = wait_for(&mesh, &[loud], "quarantined").id().to_string();
-    shell.does(&format!("conflict resolve {id} release --reason mended"));
+    shell.run_ok(&format!("conflict resolve {id} release --reason repaired"));
     let again = shell.run(&["conflict", "resolve", &id, "uphold", "--reason", "no"]);
     assert!(again.code == Some(4) && again.stderr.contains("closed"), "{again:?}");
     wait_until("who is released answers again", MINUTE, || {
         let report = broadcast(&mesh, &[loud])?;
         if report.answers.len() == 1 { Ok(()) } else { Err(format!("{report:?}")) }
     });
-    flood::ten_thousand_outlive_every_voter(&mut mesh, &shell);
+    flood::flood_survives_full_restart(&mut mesh, &shell);
     wait_held(&mesh, &[probed, cheat, forger]);
 }
 
-/// Makes an agent of node `number` lie, and spares it the wait for the next probe.
+/// Makes an agent of node `number` return wrong answers, and reports it immediately instead of waiting for the next
+/// probe.
 pub(crate) fn quarantine(mesh: &TestMesh, number: u32, agent: AgentId) {
-    set_fault(mesh, number, &[agent], Some(Fault::Lie));
+    set_fault(mesh, number, &[agent], Some(Fault::WrongOutput));
     accuse(mesh, agent, "quarantined");
 }
 
-/// Every node, and so its lead, says that an agent lied, until that has come to `state`.
+/// Makes every node, including the agent's cluster lead, accuse the agent until its conflict reaches `state`.
 fn accuse(mesh: &TestMesh, agent: AgentId, state: &str) {
     let observation = Observation::Probe { expected: Hash::ZERO, found: Hash::of(b"slander") };
-    let charge = Plant::Suspicion { agents: vec![agent], observation };
+    let charge = Injection::Suspicion { agents: vec![agent], observation };
     wait_until(&format!("a conflict of agent {agent} is {state}"), MINUTE, || {
-        mesh.numbers().into_iter().for_each(|number| plant(mesh, number, &charge).unwrap());
+        mesh.numbers().into_iter().for_each(|number| inject(mesh, number, &charge).unwrap());
         find(mesh, &[agent], state)
     });
 }
 
-fn a_wrong_digest_is_kept_out(mesh: &TestMesh, honest: AgentId, liar: AgentId) {
-    set_fault(mesh, 3, &[liar], Some(Fault::Lie));
+fn wrong_digest_is_excluded(mesh: &TestMesh, honest: AgentId, liar: AgentId) {
+    set_fault(mesh, 3, &[liar], Some(Fault::WrongOutput));
     wait_until("the liar's lead leaves it out", MINUTE, || {
         let report = broadcast(mesh, &[honest, liar])?;
         assert!(report.answers.iter().all(|(answer, _)| *answer == Hash::of(b"noon").to_string()), "{report:?}");
@@ -92,30 +94,31 @@ fn a_wrong_digest_is_kept_out(mesh: &TestMesh, honest: AgentId, liar: AgentId) {
     wait_for(mesh, &[liar], "quarantined");
 }
 
-fn false_outputs_are_not_handed_on(mesh: &TestMesh, shell: &Shell, honest: AgentId, cheat: AgentId, forger: AgentId) {
+fn false_outputs_are_not_returned(mesh: &TestMesh, shell: &Shell, honest: AgentId, cheat: AgentId, forger: AgentId) {
     let work = |agent: AgentId| {
-        let opened: Value = serde_json::from_str(&shell.does("--json task open hello --text you --key alice")).unwrap();
+        let opened: Value =
+            serde_json::from_str(&shell.run_ok("--json task open hello --text you --key alice")).unwrap();
         let escrow = opened["escrow"].as_str().unwrap();
-        shell.does(&format!("task work {escrow} hello --text you --agent {agent} --key alice"));
+        shell.run_ok(&format!("task work {escrow} hello --text you --agent {agent} --key alice"));
         let row = mesh.api(1).task_receipts(&escrow.parse().unwrap()).unwrap().remove(0);
         decode::<TaskReceipt>(&hex::decode(row.receipt_hex).unwrap(), 1 << 10).unwrap().report
     };
     let truth = work(honest).output;
-    for (number, agent, fault) in [(3, cheat, Fault::Lie), (2, forger, Fault::Forge)] {
+    for (number, agent, fault) in [(3, cheat, Fault::WrongOutput), (2, forger, Fault::Forge)] {
         set_fault(mesh, number, &[agent], Some(fault));
         let paid = work(agent);
         assert!(paid.agent != agent && paid.output == truth, "{fault:?}: {paid:?}");
     }
     wait_for(mesh, &[cheat], "quarantined");
     let id = wait_for(mesh, &[forger], "open").id().to_string();
-    let listed = shell.does("conflict list");
-    assert!(listed.lines().any(|row| row.contains("urgent") && row.contains("hash does not fit")), "{listed}");
-    assert!(shell.does(&format!("conflict show {id}")).contains("only the reporter's word"));
-    assert!(!shell.does(&format!("conflict list --agent {honest}")).contains("nobody is in quarantine"));
+    let listed = shell.run_ok("conflict list");
+    assert!(listed.lines().any(|row| row.contains("urgent") && row.contains("output hash mismatch")), "{listed}");
+    assert!(shell.run_ok(&format!("conflict show {id}")).contains("not backed by independent evidence"));
+    assert!(!shell.run_ok(&format!("conflict list --agent {honest}")).contains("no agents in quarantine"));
     let stranger = shell.run(&["conflict", "resolve", &id, "uphold", "--reason", "spite", "--key", "alice"]);
     assert_eq!(stranger.code, Some(4), "{stranger:?}");
-    shell.does(&format!("conflict resolve {id} uphold --reason seen"));
-    let shown = shell.does(&format!("conflict show {id}"));
+    shell.run_ok(&format!("conflict resolve {id} uphold --reason seen"));
+    let shown = shell.run_ok(&format!("conflict show {id}"));
     assert!(shown.contains("quarantined by an operator"), "{shown}");
     eprintln!("{listed}{shown}");
     set_fault(mesh, 2, &[forger], None);
@@ -127,22 +130,22 @@ fn false_outputs_are_not_handed_on(mesh: &TestMesh, shell: &Shell, honest: Agent
 fn machines(mesh: &TestMesh) -> Vec<AgentRow> {
     let mut all: Vec<AgentRow> = mesh.api(1).get("/v1/mesh/agents?limit=1000").unwrap();
     all.retain(|row| row.class != AgentClass::F);
-    // First those that can run tasks.
+    // Sort so that agents that can run tasks come first.
     all.sort_by_key(|row| (row.class == AgentClass::A, row.class, row.agent));
     all
 }
 
-fn plant(mesh: &TestMesh, number: u32, plant: &Plant) -> Result<(), String> {
-    mesh.api(number).post("/v1/harness/conflicts", plant).map_err(|error| error.to_string())
+fn inject(mesh: &TestMesh, number: u32, inject: &Injection) -> Result<(), String> {
+    mesh.api(number).post("/v1/harness/conflicts", inject).map_err(|error| error.to_string())
 }
 
 fn set_fault(mesh: &TestMesh, number: u32, agents: &[AgentId], fault: Option<Fault>) {
-    plant(mesh, number, &Plant::Fault { agents: agents.to_vec(), fault }).unwrap();
+    inject(mesh, number, &Injection::Fault { agents: agents.to_vec(), fault }).unwrap();
 }
 
 fn broadcast(mesh: &TestMesh, agents: &[AgentId]) -> Result<EventReport, String> {
     let (kind, payload) = (EventKind::Broadcast, b"noon".to_vec());
-    let order = EventOrder { kind, payload, agents: agents.to_vec(), ..EventOrder::cascade(Strategy::Hold) };
+    let order = EventRequest { kind, payload, agents: agents.to_vec(), ..EventRequest::cascade(Strategy::Hold) };
     events::run(&mesh.wallet(OPERATOR, 1), &order, MINUTE).map(|(_, report)| report).map_err(|error| error.to_string())
 }
 
@@ -163,7 +166,7 @@ pub(crate) fn wait_for(mesh: &TestMesh, agents: &[AgentId], state: &str) -> Conf
     wait_until(&format!("a conflict of {agents:?} is {state}"), MINUTE, || find(mesh, agents, state))
 }
 
-/// Who is in quarantine by a node's registry.
+/// Returns the quarantined agents according to a node's registry.
 fn held(mesh: &TestMesh, number: u32) -> Result<BTreeSet<AgentId>, String> {
     let rows = mesh.api(number).get::<Vec<AgentRow>>("/v1/mesh/agents?state=quarantined&limit=1000");
     Ok(rows.map_err(|error| error.to_string())?.iter().map(|row| row.agent).collect())

@@ -1,16 +1,18 @@
-//! One host in ten flaps and one agent in twenty lies, for `SOAK_MINUTES`. With `SOAK_FLAPPER=lead` or `coordinator` the host is, round
-//! by round, one that has that office.
+//! Soak test that runs for `SOAK_MINUTES`. One host in ten is repeatedly killed and restarted (it flaps), and one agent
+//! in twenty returns wrong answers.
+//!
+//! With `SOAK_FLAPPER=lead` or `coordinator`, each round picks a host with that role to flap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use mesh30k_api::client::events::{self, EventOrder};
 use mesh30k_api::conflicts::ConflictRow;
 use mesh30k_api::harness::Fault;
-use mesh30k_core::conflict::{ResolveOrder, Verdict};
-use mesh30k_core::event::Strategy;
+use mesh30k_arrival_core::event::Strategy;
+use mesh30k_client::events::{self, EventRequest};
 use mesh30k_ledger::types::AgentId;
+use mesh30k_membership_core::conflict::{ConflictDecision, ResolveCommand};
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{Stopwatch, wait_until};
@@ -20,27 +22,29 @@ use super::{MINUTE, PACE, cases, held, machines, set_fault};
 const AGENTS: u32 = 300;
 const NODES: u32 = 10;
 const FLAP_EVERY: Duration = Duration::from_secs(20);
-/// So often the liars are released and others begin: at another moment of the flapping each time.
+/// Length of a round. After each round, the dishonest agents are released from quarantine and new ones are chosen. The
+/// length is not a multiple of `FLAP_EVERY`, so that rounds and flaps are not synchronised.
 const ROUND: Duration = Duration::from_secs(67);
 
-/// Of honest agents on steady hosts, by true time.
+/// On-time statistics of the honest agents on stable hosts, according to ground truth.
 #[derive(Default)]
 struct Arrivals {
     events: u32,
     wanted: usize,
     released: usize,
     within_10ms: usize,
-    /// From each plan to its T: arriving is easy if T is put off.
+    /// The lead time of each event. It is tracked because a longer lead time makes it easier to be on time.
     lead_times_ms: Vec<i64>,
-    /// How many agents missed the window, in which event.
+    /// One `(number of missed agents, event index)` pair per event.
     misses: Vec<(usize, u32)>,
 }
 
 impl Arrivals {
-    /// A cascade asks nothing, so it is the probes that have to find the liars.
+    /// Runs one cascade and records the result. A cascade collects no answers, so dishonest agents can be detected only
+    /// by probes.
     fn add(&mut self, mesh: &TestMesh, flapper: u32, honest: &BTreeSet<AgentId>) {
         (self.events, self.wanted) = (self.events + 1, self.wanted + honest.len());
-        let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventOrder::cascade(Strategy::Hold), MINUTE);
+        let ran = events::run(&mesh.wallet(OPERATOR, 1), &EventRequest::cascade(Strategy::Hold), MINUTE);
         let Ok((started, _)) = ran.inspect_err(|error| eprintln!("no event: {error}")) else { return };
         let nodes: Vec<_> = mesh.others(flapper).into_iter().map(|number| mesh.api(number)).collect();
         let mut rows = events::truth(&nodes, started.id).unwrap().unwrap();
@@ -75,8 +79,8 @@ impl fmt::Display for Arrivals {
 }
 
 #[test]
-#[ignore = "an hour on a quiet machine, or as told: `SOAK_MINUTES=5 make soak ARGS=conflicts::`"]
-fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
+#[ignore = "takes an hour by default, on a quiet machine: `SOAK_MINUTES=5 make soak ARGS=conflicts::`"]
+fn honest_agents_arrive_despite_flapping_and_lying() {
     let length = MINUTE * std::env::var("SOAK_MINUTES").map_or(60, |minutes| minutes.parse().unwrap());
     let mut mesh = TestMesh::start(NODES as usize, 4, AGENTS);
     let agents = machines(&mesh);
@@ -96,7 +100,7 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
         if let Some(office) = &office {
             if !is_up {
                 mesh.restart(last);
-                mesh.wait_level(last, 1);
+                mesh.wait_caught_up(last, 1);
             }
             (flapper, is_up) = (holder(&mesh, office).unwrap_or(last), true);
         }
@@ -104,7 +108,7 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
         let spread = steady.iter().cycle().skip(round).step_by(steady.len() / count);
         let liars: Vec<AgentId> = spread.take(count).copied().collect();
         let honest = steady.iter().filter(|agent| !liars.contains(agent)).copied().collect();
-        mesh.others(flapper).into_iter().for_each(|number| set_fault(&mesh, number, &liars, Some(Fault::Lie)));
+        mesh.others(flapper).into_iter().for_each(|number| set_fault(&mesh, number, &liars, Some(Fault::WrongOutput)));
         let (lying, mut caught) = (Stopwatch::start(), BTreeMap::new());
         while lying.elapsed() < ROUND {
             if flapped.elapsed() >= FLAP_EVERY {
@@ -137,7 +141,7 @@ fn the_honest_arrive_while_hosts_flap_and_agents_lie() {
     );
     let logged = wait_until("a list", MINUTE, || cases(&mesh));
     let convicted = logged.iter().filter(|row| row.case.conflict.convicts()).count();
-    assert!(convicted <= times.len(), "somebody was in quarantine between two looks: {logged:?}");
+    assert!(convicted <= times.len(), "a quarantine was missed between two polls: {logged:?}");
     assert!(during.percent() >= 99.0, "{during}, and before {before}");
     assert!(during.median_lead_time_ms() <= 2 * before.median_lead_time_ms(), "{during}, and before {before}");
 }
@@ -146,7 +150,7 @@ fn peak_rss_mib(mesh: &TestMesh) -> BTreeMap<u32, u64> {
     (1..=NODES).filter_map(|number| Some((number, mesh.status(number).ok()?.peak_rss_kib >> 10))).collect()
 }
 
-/// Never node 1, which the test asks.
+/// Returns a node that holds the role. Node 1 is excluded, because the test queries it.
 fn holder(mesh: &TestMesh, office: &str) -> Option<u32> {
     let holders = mesh.tree(1).unwrap().sectors.into_iter().flat_map(|sector| match office {
         "coordinator" => vec![sector.coordinator],
@@ -163,7 +167,8 @@ fn release(mesh: &TestMesh, flapper: u32, liars: &[AgentId]) {
     let operator = mesh.wallet(OPERATOR, 1);
     wait_until("all are free", MINUTE, || {
         for row in cases(mesh)?.iter().filter(|row| row.case.quarantines()) {
-            let order = ResolveOrder { conflict: row.id(), verdict: Verdict::Released, reason: "mended".to_owned() };
+            let order =
+                ResolveCommand { conflict: row.id(), verdict: ConflictDecision::Released, reason: "fixed".to_owned() };
             let sent = operator.client().post::<_, ConflictRow>("/v1/conflicts/resolutions", &operator.order(order));
             sent.map_err(|error| error.to_string())?;
         }

@@ -1,4 +1,4 @@
-//! Programs and nodes crash, disks rot and are lost; the book's procedures are followed.
+//! Recovery from crashed programs and nodes and from corrupt or lost disks, following the documented procedures.
 
 mod procedures;
 mod soak;
@@ -8,14 +8,14 @@ use std::fs;
 use std::time::Duration;
 
 use mesh30k_api::agents::{TrialAnswer, TrialRequest};
-use mesh30k_api::client::ApiClient;
 use mesh30k_api::heal::HealReport;
+use mesh30k_client::ApiClient;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 
-const CHECKPOINTS: &str = include_str!("../../../../docs/operating/checkpoints.md");
+const CHECKPOINTS: &str = include_str!("../../../../docs/guides/checkpoints.md");
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 fn blocks(page: &str) -> impl Iterator<Item = &str> {
@@ -26,14 +26,14 @@ fn block(words: &str) -> &'static str {
     blocks(CHECKPOINTS).find(|block| block.contains(words)).unwrap_or_else(|| panic!("no block has `{words}`"))
 }
 
-/// The shell of a node's owner.
+/// Returns a shell for the owner of a node.
 pub(crate) fn shell_at(mesh: &TestMesh, number: u32) -> Shell {
     let node = mesh.node(number);
     let shell = Shell::of(node.config.parent().unwrap(), mesh).with("MESH30K_API", &node.api_url());
     shell.with("CONFIG", node.config.to_str().unwrap())
 }
 
-/// Pastes a block until it ends well, as a person would while the mesh settles.
+/// Runs a shell snippet, retrying until it succeeds. An operator would do the same while the mesh recovers.
 #[track_caller]
 fn paste(shell: &Shell, block: &str) -> String {
     wait_until(block, WAIT_MAX, || match shell.paste("pasted", block).ended() {
@@ -42,7 +42,8 @@ fn paste(shell: &Shell, block: &str) -> String {
     })
 }
 
-/// The book's resident program; each of its processes notes its id.
+/// Attaches the documentation's counter program as a long-running agent. Each process that it starts appends its pid to
+/// a file.
 pub(crate) fn attach_counter(shell: &Shell) -> Background {
     let noting = "import os\nwith open('pids', 'a') as pids: print(os.getpid(), file=pids)\n";
     fs::write(shell.home().join("counter.py"), format!("{noting}{}", block("@agent("))).unwrap();
@@ -51,7 +52,7 @@ pub(crate) fn attach_counter(shell: &Shell) -> Background {
     attached
 }
 
-/// The processes that a file names and that still run.
+/// Reads pids from a file and returns those of running processes.
 fn living(shell: &Shell, file: &str) -> Vec<u32> {
     let runs = |pid: &u32| fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
     let pids = fs::read_to_string(shell.home().join(file)).unwrap_or_default();
@@ -69,7 +70,7 @@ fn signal(pid: u32, signal: Signal) {
     kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal).unwrap();
 }
 
-/// What an agent answers, as soon as it does.
+/// Sends a trial request to an agent until it responds, and returns the output.
 #[track_caller]
 fn ask(mesh: &TestMesh, number: u32, name: &str) -> String {
     let (path, trial) = (format!("/v1/agents/{name}/trial"), TrialRequest { input: String::new() });
@@ -77,13 +78,13 @@ fn ask(mesh: &TestMesh, number: u32, name: &str) -> String {
     wait_until(&format!("{name} answers"), WAIT_MAX, || once().map_err(|error| error.to_string())).output
 }
 
-/// Heals from all these shells at once.
+/// Runs `mesh30k heal` concurrently in all these shells.
 pub(crate) fn heal<const N: usize>(shells: [&Shell; N], arguments: &str) -> [HealReport; N] {
     let running = shells.map(|shell| shell.paste("heal", &format!("exec mesh30k heal {arguments} --json")));
     running.map(Background::ended).map(|it| serde_json::from_str(&it.stdout).unwrap_or_else(|_| panic!("{it:?}")))
 }
 
-/// How many steps say these words.
+/// Counts the heal steps that contain `words`.
 pub(crate) fn saying(reports: &[HealReport], words: &str) -> usize {
     let steps = reports.iter().flat_map(|report| &report.steps);
     steps.filter(|step| format!("{} {}", step.subject, step.detail).contains(words)).count()

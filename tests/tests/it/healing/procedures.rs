@@ -1,4 +1,4 @@
-//! The procedures of the book, block by block. The two short ones are followed in [`super::state`].
+//! Runs the code blocks of the runbooks in order. The two short runbooks are run in [`super::state`].
 
 use std::fs;
 
@@ -8,13 +8,13 @@ use mesh30k_tests::wait::wait_until;
 
 use super::{WAIT_MAX, blocks, paste, shell_at};
 
-pub(super) const DAILY_CHECK: &str = include_str!("../../../../docs/procedures/daily-check.md");
-pub(super) const AFTER_A_FREEZE: &str = include_str!("../../../../docs/procedures/after-a-freeze.md");
-const ADDING_AGENTS: &str = include_str!("../../../../docs/procedures/adding-agents.md");
-const SILENT_SECTOR: &str = include_str!("../../../../docs/procedures/silent-sector.md");
-const REPLACING: &str = include_str!("../../../../docs/procedures/replacing-a-coordinator.md");
+pub(super) const DAILY_CHECK: &str = include_str!("../../../../docs/guides/runbooks/daily-check.md");
+pub(super) const AFTER_A_FREEZE: &str = include_str!("../../../../docs/guides/runbooks/after-a-freeze.md");
+const ADDING_AGENTS: &str = include_str!("../../../../docs/guides/runbooks/adding-agents.md");
+const SILENT_SECTOR: &str = include_str!("../../../../docs/guides/runbooks/unresponsive-sector.md");
+const REPLACING: &str = include_str!("../../../../docs/guides/runbooks/replacing-a-coordinator.md");
 
-/// Gives all that was printed. What is to be typed on other machines goes to `elsewhere`.
+/// Runs a runbook's code blocks and returns their output. Blocks meant for other machines are passed to `elsewhere`.
 pub(super) fn follow(shell: &Shell, page: &str, mut elsewhere: impl FnMut(&str)) -> String {
     let mut printed = String::new();
     for block in blocks(page) {
@@ -30,20 +30,20 @@ pub(super) fn follow(shell: &Shell, page: &str, mut elsewhere: impl FnMut(&str))
 
 #[test]
 #[ignore = "takes minutes: make soak"]
-fn a_coordinator_is_replaced_a_sector_woken_and_a_thousand_agents_added_as_the_book_says() {
+fn documented_procedures_work() {
     let mut mesh = TestMesh::start(5, 4, 60);
     let before = mesh.tree(1).unwrap().sectors.remove(0);
     let voters: Vec<u32> = before.voters.iter().map(|voter| mesh.number_of(*voter)).collect();
-    let desk = mesh.numbers().into_iter().find(|number| !voters.contains(number)).unwrap();
-    let (shell, coordinator) = (shell_at(&mesh, desk), mesh.number_of(before.coordinator.unwrap()));
+    let query_node = mesh.numbers().into_iter().find(|number| !voters.contains(number)).unwrap();
+    let (shell, coordinator) = (shell_at(&mesh, query_node), mesh.number_of(before.coordinator.unwrap()));
     follow(&shell, REPLACING, |block| {
         if block.contains("stop") { assert!(mesh.stop(coordinator)) } else { mesh.restart(coordinator) }
     });
-    assert_ne!(mesh.tree(desk).unwrap().sectors[0].coordinator, before.coordinator);
+    assert_ne!(mesh.tree(query_node).unwrap().sectors[0].coordinator, before.coordinator);
 
     voters.iter().for_each(|voter| mesh.kill(*voter));
     let printed = follow(&shell, SILENT_SECTOR, |_| voters.iter().for_each(|voter| mesh.restart(*voter)));
-    assert!(printed.matches("does not answer").count() >= voters.len());
+    assert!(printed.matches("not responding").count() >= voters.len());
 
     let mut guests = Vec::new();
     follow(&shell, ADDING_AGENTS, |block| {
@@ -53,7 +53,7 @@ fn a_coordinator_is_replaced_a_sector_woken_and_a_thousand_agents_added_as_the_b
             let machine = Shell::new(&home).with("NETWORK", mesh.layout().network_file().to_str().unwrap());
             let joining = machine.paste("join", &format!("exec {block}"));
             wait_until("its agents are active", WAIT_MAX, || {
-                let tree = mesh.tree(desk).map_err(|error| error.to_string())?;
+                let tree = mesh.tree(query_node).map_err(|error| error.to_string())?;
                 let active: usize = tree.sectors.iter().map(|sector| sector.active).sum();
                 if active == 60 + guest * 250 { Ok(()) } else { Err(format!("{active} are; {}", joining.said())) }
             });

@@ -1,16 +1,17 @@
-//! How soon the mesh is whole after a kill, with nobody typing; `MESH30K_SOAK_KILLS` of each kind, ten unless set.
+//! Soak test that measures automatic recovery time after a kill. `MESH30K_SOAK_KILLS` sets the number of kills per kind
+//! of victim (default 10).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::client::events::{self, EventOrder};
-use mesh30k_api::client::tasks::{self, Module, TaskOrder};
-use mesh30k_api::client::wallet::Wallet;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::mesh::{AgentRow, SectorRow};
-use mesh30k_core::event::Strategy;
+use mesh30k_arrival_core::event::Strategy;
+use mesh30k_client::events::{self, EventRequest};
+use mesh30k_client::tasks::{self, Module, TaskOrder};
+use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AgentClass, NodeId};
 use mesh30k_runtime::clock::wall_us;
@@ -21,15 +22,16 @@ use rustix::process::Signal;
 
 use super::{WAIT_MAX, ask, attach_counter, heal, only_counter, paste, saying, shell_at, signal};
 
-/// Six sectors of two nodes.
+/// Six sectors of two nodes each.
 const NODES: usize = 12;
 const AGENTS: u32 = 240;
 const SECTOR_CAPACITY: u64 = 45;
-/// As in `mesh30k testnet up` at worst, and by the units for systemd.
+/// Delay before a killed node is restarted. It matches the systemd units and the worst case of `mesh30k testnet up`.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
-/// An event that is planned before the broken connection shows is as one that was on its way: it loses all below the dead.
+/// Time that nodes need to detect a broken connection. An earlier event would still be routed through the dead node and
+/// miss all agents below it.
 const NOTICED_AFTER: Duration = Duration::from_millis(100);
-/// Those that are ready within a second, so that events follow each other closely.
+/// Agent classes that are ready within a second. Using only these lets events run in quick succession.
 const CLASSES: [AgentClass; 3] = [AgentClass::A, AgentClass::B, AgentClass::C];
 const WHOLE_MAX: Duration = Duration::from_secs(180);
 
@@ -43,32 +45,40 @@ enum Victim {
 
 struct Soak {
     mesh: TestMesh,
-    /// The node that is asked, and never killed.
-    desk: u32,
+    /// The node that the test queries. It is never killed.
+    query_node: u32,
     operator: Wallet,
     agents: Vec<AgentRow>,
-    /// Events begun after a kill and before the mesh was whole; those of them that lost more than was gone.
+    /// Number of events started between a kill and full recovery. An event is added to `violations` if it missed more
+    /// agents than were killed.
     events: usize,
-    breaches: Vec<String>,
+    violations: Vec<String>,
 }
 
 #[test]
 #[ignore = "takes minutes: make soak"]
-fn agents_leads_coordinators_and_sectors_that_are_killed_are_whole_again_in_time() {
+fn mesh_recovers_from_kills_within_slo() {
     let kills: usize = std::env::var("MESH30K_SOAK_KILLS").map_or(10, |kills| kills.parse().unwrap());
     let mesh = TestMesh::start_with(NODES, 4, AGENTS, |layout| {
         layout.genesis.parameters.0.insert(Parameter::SectorCapacity, SECTOR_CAPACITY);
         layout.use_defaults(&[]).unwrap();
     });
-    let desk = 1;
-    let _counter = attach_counter(&shell_at(&mesh, desk));
-    let (is_over, alice) = (Arc::new(AtomicBool::new(false)), mesh.wallet("alice", desk));
+    let query_node = 1;
+    let _counter = attach_counter(&shell_at(&mesh, query_node));
+    let (is_over, alice) = (Arc::new(AtomicBool::new(false)), mesh.wallet("alice", query_node));
     let buyer = thread::spawn({
         let is_over = Arc::clone(&is_over);
         move || buy(&alice, &is_over)
     });
-    let agents = mesh.api(desk).get("/v1/mesh/agents?limit=10000").unwrap();
-    let mut soak = Soak { operator: mesh.wallet(OPERATOR, desk), mesh, desk, agents, events: 0, breaches: Vec::new() };
+    let agents = mesh.api(query_node).get("/v1/mesh/agents?limit=10000").unwrap();
+    let mut soak = Soak {
+        operator: mesh.wallet(OPERATOR, query_node),
+        mesh,
+        query_node,
+        agents,
+        events: 0,
+        violations: Vec::new(),
+    };
     let mut missed = Vec::new();
     for (victim, bound_s) in [(Victim::Agent, 10), (Victim::Lead, 10), (Victim::Coordinator, 5), (Victim::Sector, 60)] {
         let mut took: Vec<Duration> = (0..kills).map(|turn| soak.kill(victim, turn)).collect();
@@ -82,12 +92,12 @@ fn agents_leads_coordinators_and_sectors_that_are_killed_are_whole_again_in_time
     eprintln!(
         "{done} tasks done, {failed} failed; {} events meanwhile, {} lost more",
         soak.events,
-        soak.breaches.len()
+        soak.violations.len()
     );
     assert!(
-        missed.is_empty() && soak.breaches.is_empty() && done > 0 && failed == 0,
+        missed.is_empty() && soak.violations.is_empty() && done > 0 && failed == 0,
         "{missed:?} {:#?}",
-        soak.breaches
+        soak.violations
     );
 }
 
@@ -105,14 +115,15 @@ fn buy(wallet: &Wallet, is_over: &AtomicBool) -> (u32, u32) {
 }
 
 impl Soak {
-    /// Until the agent answers with its state; else until the T of an event that misses nobody.
+    /// Kills a victim and returns the recovery time. For an agent, recovery ends when it responds with its saved state.
+    /// For nodes, it ends at the target time of the first event that reaches every agent.
     fn kill(&mut self, victim: Victim, turn: usize) -> Duration {
         let (sector, nodes) = wait_until("there is a victim", WAIT_MAX, || self.choose(victim, turn));
         until_whole(&self.operator, &sector);
         if victim == Victim::Agent {
-            let count = || ask(&self.mesh, self.desk, "counter").parse::<u32>().unwrap();
+            let count = || ask(&self.mesh, self.query_node, "counter").parse::<u32>().unwrap();
             let (before, killed) = (count(), Stopwatch::start());
-            signal(only_counter(&shell_at(&self.mesh, self.desk)), Signal::KILL);
+            signal(only_counter(&shell_at(&self.mesh, self.query_node)), Signal::KILL);
             assert_eq!(count(), before + 1);
             return killed.elapsed();
         }
@@ -122,14 +133,14 @@ impl Soak {
         thread::sleep(NOTICED_AFTER);
         let (elected, reports) = thread::scope(|scope| {
             let events = scope.spawn(|| until_whole(&self.operator, &sector));
-            // Every other time the holder of an office stays dead until another has it.
+            // On every second turn, the killed node stays down until another node takes over its role.
             let stays_dead = victim != Victim::Sector && turn % 2 == 1;
             thread::sleep(RESTART_AFTER);
             if !stays_dead {
                 self.mesh.supervise();
             }
             wait_until("the office is filled", WHOLE_MAX, || {
-                let tree = self.mesh.tree(self.desk).map_err(|error| error.to_string())?;
+                let tree = self.mesh.tree(self.query_node).map_err(|error| error.to_string())?;
                 let seen = tree.sectors.iter().find(|it| it.sector == sector.sector).unwrap();
                 let is_led = seen.clusters.iter().all(|it| it.lead.is_some_and(|lead| !nodes.contains(&lead)));
                 let is_filled =
@@ -149,14 +160,14 @@ impl Soak {
         let said = format!("{victim:?} {numbers:?} with {gone} agents: events lost {lost:?}, whole after {whole:.1?}");
         eprintln!("{said}, office filled after {elected:.1?}");
         self.events += lost.len();
-        self.breaches.extend(lost.iter().filter(|lost| **lost > gone).map(|_| said.clone()));
-        numbers.iter().for_each(|number| self.mesh.wait_level(*number, self.desk));
+        self.violations.extend(lost.iter().filter(|lost| **lost > gone).map(|_| said.clone()));
+        numbers.iter().for_each(|number| self.mesh.wait_caught_up(*number, self.query_node));
         whole
     }
 
-    /// The sectors take turns.
+    /// Chooses the victim's sector and nodes, rotating through the sectors.
     fn choose(&self, victim: Victim, turn: usize) -> Result<(SectorRow, Vec<NodeId>), String> {
-        let sectors = self.mesh.tree(self.desk).map_err(|error| error.to_string())?.sectors;
+        let sectors = self.mesh.tree(self.query_node).map_err(|error| error.to_string())?.sectors;
         let of = |sector: &SectorRow| {
             let mut nodes: Vec<NodeId> = match victim {
                 Victim::Lead => {
@@ -168,18 +179,21 @@ impl Soak {
             };
             nodes.sort();
             nodes.dedup();
-            (!nodes.contains(&NodeId(self.desk.into()))).then(|| (sector.clone(), nodes))
+            (!nodes.contains(&NodeId(self.query_node.into()))).then(|| (sector.clone(), nodes))
         };
         sectors.iter().cycle().skip(turn).take(sectors.len()).find_map(of).ok_or_else(|| format!("{sectors:?}"))
     }
 }
 
-/// One event after the other in a sector, until one has heard of every agent.
+/// Runs events in a sector until one reaches every agent.
 fn until_whole(operator: &Wallet, sector: &SectorRow) -> Vec<EventReport> {
-    let order =
-        EventOrder { sector: Some(sector.sector), classes: CLASSES.to_vec(), ..EventOrder::cascade(Strategy::Hold) };
+    let order = EventRequest {
+        sector: Some(sector.sector),
+        classes: CLASSES.to_vec(),
+        ..EventRequest::cascade(Strategy::Hold)
+    };
     let mut reports = Vec::new();
-    wait_until("an event misses nobody", WHOLE_MAX, || {
+    wait_until("an event reaches every agent", WHOLE_MAX, || {
         let (_, report) = events::run(operator, &order, WAIT_MAX).map_err(|error| error.to_string())?;
         reports.push(report.clone());
         if report.transit == 0 { Ok(()) } else { Err(format!("{report:?}")) }
@@ -189,28 +203,28 @@ fn until_whole(operator: &Wallet, sector: &SectorRow) -> Vec<EventReport> {
 
 #[test]
 #[ignore = "waits for time-outs: make soak"]
-fn heal_twice_at_once_and_on_either_side_of_a_partition_leaves_one_instance() {
+fn concurrent_or_partitioned_heal_leaves_one_instance() {
     let mut mesh = TestMesh::start(4, 4, 16);
     let [first, second, host] = [1, 2, 4].map(|number| shell_at(&mesh, number));
     let _counter = attach_counter(&host);
     assert_eq!(ask(&mesh, 4, "counter"), "1");
     let program = only_counter(&host);
-    // A stopped process keeps its connections and says nothing, as one behind a broken link does.
+    // SIGSTOP simulates a partition: the process keeps its connections but sends nothing.
     for (cut_off, shell) in [(vec![4], &first), (vec![1, 2, 3], &host)] {
         cut_off.iter().for_each(|number| signal(mesh.pid(*number), Signal::STOP));
         let reports = heal([shell], "global");
         cut_off.iter().for_each(|number| signal(mesh.pid(*number), Signal::CONT));
-        assert_eq!(saying(&reports, "does not answer"), cut_off.len(), "{reports:?}");
+        assert_eq!(saying(&reports, "not responding"), cut_off.len(), "{reports:?}");
         paste(&first, "mesh30k heal global");
         assert_eq!(only_counter(&host), program);
     }
     signal(program, Signal::STOP);
-    wait_until("it is missed", WAIT_MAX, || match host.does("agent show counter") {
+    wait_until("it is missed", WAIT_MAX, || match host.run_ok("agent show counter") {
         shown if shown.contains("away") => Ok(()),
         shown => Err(shown),
     });
     let reports = heal([&first, &second], "global");
-    assert_eq!(saying(&reports, "was started again"), 1, "{reports:?}");
+    assert_eq!(saying(&reports, "was restarted"), 1, "{reports:?}");
     assert_ne!(only_counter(&host), program);
     assert_eq!(ask(&mesh, 4, "counter"), "2");
 }

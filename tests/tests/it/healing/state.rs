@@ -1,10 +1,10 @@
-//! An agent's state through a crash, a freeze, flipped bits and a lost disk.
+//! An agent's state survives a crash, a freeze, bit flips and a lost disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use mesh30k_api::agents::CheckpointRow;
-use mesh30k_api::heal::{HealOrder, HealReport};
+use mesh30k_api::heal::{HealCommand, HealReport};
 use mesh30k_ledger::types::Scope;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
@@ -14,11 +14,11 @@ use rustix::process::Signal;
 use super::procedures::{AFTER_A_FREEZE, DAILY_CHECK, follow};
 use super::{WAIT_MAX, ask, attach_counter, block, heal, living, only_counter, paste, saying, shell_at, signal};
 
-/// A validator, and a voter of the only sector.
+/// The agent's host. It is a validator and a voter of the only sector.
 const HOST: u32 = 2;
 
 #[test]
-fn a_state_outlives_its_program_a_flipped_bit_and_its_disk() {
+fn agent_state_survives_crash_corruption_and_disk_loss() {
     let mut mesh = TestMesh::start(4, 4, 16);
     let (there, here) = (shell_at(&mesh, 1), shell_at(&mesh, HOST));
     let _counter = attach_counter(&here);
@@ -26,10 +26,10 @@ fn a_state_outlives_its_program_a_flipped_bit_and_its_disk() {
     paste(&here, block("node backup"));
     signal(only_counter(&here), Signal::KILL);
     assert_eq!(ask(&mesh, HOST, "counter"), "2");
-    a_plain_program_keeps_a_state_and_ends_with_its_terminal(&mesh, &here);
+    program_keeps_state_and_exits_on_hangup(&mesh, &here);
 
-    there.does("freeze --scope sector:0 --reason drill");
-    wait_until("the freeze has it saved", WAIT_MAX, || match here.does("journal --json") {
+    there.run_ok("freeze --scope sector:0 --reason drill");
+    wait_until("the freeze has it saved", WAIT_MAX, || match here.run_ok("log --json") {
         journal if journal.contains("checkpoint saved") => Ok(()),
         journal => Err(journal),
     });
@@ -37,29 +37,29 @@ fn a_state_outlives_its_program_a_flipped_bit_and_its_disk() {
     let before = flip(&copy);
     flip(&own);
     let refused = there.run(&["heal", "global", "--key", "alice"]);
-    assert!(refused.code == Some(4) && refused.stderr.contains("no operator's"), "{refused:?}");
+    assert!(refused.code == Some(4) && refused.stderr.contains("not an operator key"), "{refused:?}");
     let reports = heal([&here, &there], "global");
-    assert_eq!(saying(&reports, "written anew"), 1, "{reports:?}");
+    assert_eq!(saying(&reports, "damaged file rewritten"), 1, "{reports:?}");
     assert_ne!(fs::read(&copy).unwrap(), before, "{reports:?}");
-    let order = mesh.wallet("operator", 1).order(HealOrder { scope: Scope::Global, nonce: 0 });
+    let order = mesh.wallet("operator", 1).order(HealCommand { scope: Scope::Global, nonce: 0 });
     let give = |number| mesh.api(number).post::<_, HealReport>("/v1/heal", &order);
     give(HOST).unwrap();
     let replayed = [give(1).unwrap()];
-    assert!(saying(&replayed, "obeyed before") > 0, "{replayed:?}");
+    assert!(saying(&replayed, "already executed") > 0, "{replayed:?}");
     follow(&there, AFTER_A_FREEZE, |_| ());
     follow(&there, DAILY_CHECK, |_| ());
 
-    a_lost_disk_is_restored(&mut mesh, &here, &there);
+    lost_disk_is_restored(&mut mesh, &here, &there);
 }
 
-fn a_plain_program_keeps_a_state_and_ends_with_its_terminal(mesh: &TestMesh, here: &Shell) {
+fn program_keeps_state_and_exits_on_hangup(mesh: &TestMesh, here: &Shell) {
     for expected in ["I", "II"] {
         let tally = here.paste("tally", &format!("exec {}", block("attach tally")));
         assert_eq!(ask(mesh, HOST, "tally"), expected);
         assert_eq!(tally.interrupt().code, Some(0));
     }
-    here.does("agent forget tally");
-    // Whoever runs the tests may ignore the signal, as `nohup` does.
+    here.run_ok("agent forget tally");
+    // Reset SIGHUP, because the test runner may ignore it (as under `nohup`).
     let script = "exec env --default-signal=HUP mesh30k agent attach tally -- \
                   sh -c 'test ! -s $MESH30K_WORK_STATE || exit; sleep 99 & echo $$ $! > sleepers; wait'";
     let sleepers = |count: usize| match living(here, "sleepers") {
@@ -73,12 +73,12 @@ fn a_plain_program_keeps_a_state_and_ends_with_its_terminal(mesh: &TestMesh, her
     wait_until("its program has ended, and what that forked", WAIT_MAX, || sleepers(0));
 }
 
-fn a_lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
+fn lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
     let refuses = |backup: &str, words: &str| {
         let answer = here.run(&["node", "restore", backup, "--dir", "restored"]);
         assert!(answer.stderr.contains(words) && !here.home().join("restored").exists(), "{answer:?}");
     };
-    refuses("node.backup", "still runs");
+    refuses("node.backup", "is still running");
     fs::copy(here.home().join("node.backup"), here.home().join("rotten")).unwrap();
     flip(&here.home().join("rotten"));
     refuses("rotten", "is damaged");
@@ -90,7 +90,7 @@ fn a_lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
     flip(&copy);
     fs::remove_dir_all(&mesh.node(HOST).data_dir).unwrap();
     let reports = heal([there], "global --dry-run");
-    assert_eq!(saying(&reports, &format!("node:{HOST} does not answer")), 1, "{reports:?}");
+    assert_eq!(saying(&reports, &format!("node:{HOST} not responding")), 1, "{reports:?}");
 
     paste(here, block("node restore"));
     fs::copy(here.home().join("restored/node.toml"), &mesh.node(HOST).config).unwrap();
@@ -98,12 +98,12 @@ fn a_lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
     assert_eq!(ask(mesh, HOST, "counter"), (last + 1).to_string(), "the backup has 1");
     only_counter(here);
     assert!(!here.home().join("restored/signlog").exists(), "a restored validator is to sign nothing");
-    // As a voter it knows leases from its own log only.
+    // The node is a sector voter, so it learns about leases only from its own Raft log.
     paste(here, "mesh30k heal global");
     mesh.pay(HOST);
 }
 
-/// The counter's checkpoint and its two copies.
+/// Returns the paths of the counter agent's checkpoint and of its two replicas.
 fn files(mesh: &TestMesh, here: &Shell) -> [PathBuf; 3] {
     wait_until("it has two copies", WAIT_MAX, || {
         let listed = paste(here, &format!("{} --json", block("agent checkpoints")));
@@ -115,7 +115,7 @@ fn files(mesh: &TestMesh, here: &Shell) -> [PathBuf; 3] {
     })
 }
 
-/// Flips one bit of a file, and gives what it holds then.
+/// Flips one bit of a file and returns the new contents.
 fn flip(path: &Path) -> Vec<u8> {
     let mut bytes = fs::read(path).unwrap();
     let middle = bytes.len() / 2;

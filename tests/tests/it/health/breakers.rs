@@ -1,49 +1,50 @@
-//! Breakers opened by hand, and by failures.
+//! Circuit breakers, opened manually and by failures.
 
-use mesh30k_api::journal::ChangeKind;
+use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::mesh::AgentRow;
-use mesh30k_core::health::{BreakerOrder, Mode};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::AgentClass;
+use mesh30k_membership_core::health::{BreakerCommand, Mode};
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::wait::{Stopwatch, wait_until};
 
-use super::{Grown, PATIENCE, cascade, is_refused, task};
+use super::{GrownMesh, TIMEOUT, cascade, is_refused, task};
 
 #[test]
-fn a_breaker_opened_by_hand_bars_events_and_tasks_and_outlives_a_restart_of_all() {
-    let (mut net, home) = (Grown::start(12, &[], &[(Parameter::ClusterSize, 6)]), tempfile::tempdir().unwrap());
+fn manual_breaker_blocks_work_and_survives_restart() {
+    let (mut net, home) = (GrownMesh::start(12, &[], &[(Parameter::ClusterSize, 6)]), tempfile::tempdir().unwrap());
     let (shell, api) = (Shell::of(home.path(), &net.mesh), net.mesh.api(1));
     let [operator, alice] = ["operator", "alice"].map(|name| net.mesh.wallet(name, 1));
-    let order = BreakerOrder { scope: "cluster:0-0".parse().unwrap(), reason: "drill".into(), open_for_ms: 3_600_000 };
-    let give = |order| api.order_breaker(order).map_err(|error| error.to_string());
+    let order =
+        BreakerCommand { scope: "cluster:0-0".parse().unwrap(), reason: "drill".into(), open_for_ms: 3_600_000 };
+    let give = |order| api.send_breaker_command(order).map_err(|error| error.to_string());
     let (strange, open) = (alice.order(order.clone()), operator.order(order));
-    is_refused("no operator", || give(&strange));
+    is_refused("not an operator key", || give(&strange));
     give(&open).unwrap();
     net.sees("the order has spread", |seen| seen.breakers.len() == 1);
 
     let agents: Vec<AgentRow> = api.get("/v1/mesh/agents").unwrap();
     let (barred, free): (Vec<_>, Vec<_>) =
         agents.iter().filter(|row| row.class != AgentClass::F).partition(|row| row.cluster.index == 0);
-    let report = wait_until("a cascade reaches the other cluster", PATIENCE, || {
+    let report = wait_until("a cascade reaches the other cluster", TIMEOUT, || {
         cascade(&operator, 3).and_then(|report| if report.ready > 0 { Ok(report) } else { Err(format!("{report:?}")) })
     });
     assert!(report.ready <= free.len() as u64 && report.transit >= barred.len() as u64, "{report:?}");
-    let worker = wait_until("a task is done", PATIENCE, || task(&alice, Some(barred[0].agent)));
+    let worker = wait_until("a task is done", TIMEOUT, || task(&alice, Some(barred[0].agent)));
     assert!(free.iter().any(|row| row.agent == worker), "agent {worker} did it: {agents:?}");
 
-    shell.does("breaker close cluster:0-0 --reason over");
-    is_refused("sign it anew", || give(&open));
+    shell.run_ok("breaker close cluster:0-0 --reason over");
+    is_refused("sign it again", || give(&open));
     net.sees("all are counted", |seen| seen.counted == 12);
-    shell.does("breaker open sector:0 --reason rewiring");
+    shell.run_ok("breaker open sector:0 --reason rewiring");
     assert_eq!(api.health().unwrap().counted, 12, "the only sector counts still");
     let is_only_the_sector =
         |seen: &super::HealthReport| matches!(&seen.breakers[..], [one] if one.reason == "rewiring");
     net.sees("both orders have spread", is_only_the_sector);
     is_refused("the breaker of sector:0 is open", || cascade(&operator, 3));
     is_refused("the breaker of sector:0 is open", || task(&alice, None));
-    let journal = unwrapped(&shell.does("journal"));
-    assert!(journal.contains("by hand: over"), "{journal}");
+    let journal = unwrapped(&shell.run_ok("log"));
+    assert!(journal.contains("operator command: over"), "{journal}");
 
     (1..=3).for_each(|number| net.mesh.kill(number));
     std::fs::write(net.mesh.node(3).data_dir.join("breakers.json"), "[\"dam").unwrap();
@@ -51,9 +52,9 @@ fn a_breaker_opened_by_hand_bars_events_and_tasks_and_outlives_a_restart_of_all(
     net.sees("it is open still", is_only_the_sector);
 }
 
-/// Two of five hosts, where a cluster's breaker bears one failure.
-fn two_hosts_die() -> Grown {
-    let mut net = Grown::start(6, &[2, 2], &[(Parameter::ClusterSize, 6), (Parameter::BreakerCluster, 1)]);
+/// Kills two of five hosts, in a mesh whose cluster breakers tolerate one failure.
+fn two_hosts_die() -> GrownMesh {
+    let mut net = GrownMesh::start(6, &[2, 2], &[(Parameter::ClusterSize, 6), (Parameter::BreakerCluster, 1)]);
     net.sees("all are there", |seen| (seen.active, seen.counted) == (10, 10));
     net.keep(0);
     let killed = Stopwatch::start();
@@ -64,14 +65,14 @@ fn two_hosts_die() -> Grown {
 }
 
 #[test]
-fn dead_hosts_are_confirmed_down_and_the_mode_refuses_ordinary_events() {
+fn dead_hosts_degrade_mode_and_block_events() {
     let net = two_hosts_die();
     is_refused("mode degraded_moderate", || cascade(&net.mesh.wallet("operator", 1), 1));
 }
 
 #[test]
 #[ignore = "waits for a breaker to open and to close: `make soak`"]
-fn failures_open_a_breaker_and_the_return_of_the_hosts_closes_it() {
+fn breaker_opens_on_failures_and_closes_on_recovery() {
     let mut net = two_hosts_die();
     net.sees(
         "their cluster is isolated",

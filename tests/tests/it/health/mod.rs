@@ -1,19 +1,20 @@
-//! Hosts die, breakers open, modes change, and what these forbid is refused.
+//! Health monitoring. Host failures open circuit breakers and change the operating mode, and the mesh then refuses work
+//! accordingly.
 
 mod breakers;
-mod healed;
+mod emergency;
 mod modes;
 mod timeline;
 
 use std::time::Duration;
 
-use mesh30k_api::client::events::{self, EventOrder};
-use mesh30k_api::client::tasks::{self, Module, TaskOrder};
-use mesh30k_api::client::wallet::Wallet;
+use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::events::EventReport;
 use mesh30k_api::health::HealthReport;
-use mesh30k_api::journal::ChangeKind;
-use mesh30k_core::event::Strategy;
+use mesh30k_arrival_core::event::Strategy;
+use mesh30k_client::events::{self, EventRequest};
+use mesh30k_client::tasks::{self, Module, TaskOrder};
+use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::AgentId;
 use mesh30k_testnet::layout::NodeLayout;
@@ -23,18 +24,19 @@ use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::program::program;
 use mesh30k_tests::wait::wait_until;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Three validators, and hosts that joined one after the other. A sector's voters are older than it is, so the newest hosts can
-/// die without taking the quorum of the others along.
-struct Grown {
+/// A mesh of three validators, plus hosts that join one at a time. A sector's voters always joined before the sector
+/// was created. Killing the newest hosts therefore leaves the older sectors with their quorum.
+struct GrownMesh {
     running: Vec<NodeProcess>,
     hosts: Vec<NodeLayout>,
     mesh: TestMesh,
 }
 
-impl Grown {
-    /// The validators have `agents` together; `hosts` are the agents of each further node.
+impl GrownMesh {
+    /// Starts the mesh. `agents` is the total number of agents on the validators. `hosts` lists the number of agents on
+    /// each additional node.
     fn start(agents: u32, hosts: &[u32], parameters: &[(Parameter, u64)]) -> Self {
         let mut later = Vec::new();
         let mesh = TestMesh::start_with(3 + hosts.len(), 3, agents + hosts.iter().sum::<u32>(), |layout| {
@@ -49,7 +51,7 @@ impl Grown {
         for count in 1..=hosts.len() {
             grown.keep(count);
             let all = (agents + hosts[..count].iter().sum::<u32>()) as usize;
-            wait_until(&format!("{all} agents are on the ledger"), PATIENCE, || match grown.mesh.tree(1) {
+            wait_until(&format!("{all} agents are on the ledger"), TIMEOUT, || match grown.mesh.tree(1) {
                 Ok(tree) if tree.sectors.iter().map(|sector| sector.agents).sum::<usize>() == all => Ok(()),
                 tree => Err(format!("{tree:?}")),
             });
@@ -57,7 +59,7 @@ impl Grown {
         grown
     }
 
-    /// The first `count` hosts run; the others are killed.
+    /// Keeps the first `count` hosts running and kills the others.
     fn keep(&mut self, count: usize) {
         self.running.truncate(count);
         for node in &self.hosts[self.running.len()..count] {
@@ -66,39 +68,39 @@ impl Grown {
         }
     }
 
-    /// Waits until it holds at all validators.
+    /// Waits until the condition holds on all validators.
     #[track_caller]
     fn sees(&self, what: &str, holds: impl Fn(&HealthReport) -> bool) {
         for number in self.mesh.numbers() {
-            wait_until(&format!("node {number}: {what}"), PATIENCE, || match self.mesh.api(number).health() {
+            wait_until(&format!("node {number}: {what}"), TIMEOUT, || match self.mesh.api(number).health() {
                 Ok(report) if holds(&report) => Ok(()),
                 report => Err(format!("{report:?}")),
             });
         }
     }
 
-    /// The states in a node's journal, oldest first.
+    /// Returns the state changes of the given kind from a node's event log, oldest first.
     fn states(&self, number: u32, kind: ChangeKind) -> Vec<String> {
-        let journal = self.mesh.api(number).journal().unwrap();
+        let journal = self.mesh.api(number).event_log().unwrap();
         journal.into_iter().rev().filter(|change| change.kind == kind).map(|change| change.state).collect()
     }
 }
 
 fn cascade(operator: &Wallet, priority: u8) -> Result<EventReport, String> {
-    let order = EventOrder { priority, ..EventOrder::cascade(Strategy::Hold) };
-    events::run(operator, &order, PATIENCE).map(|(_, report)| report).map_err(|error| error.to_string())
+    let order = EventRequest { priority, ..EventRequest::cascade(Strategy::Hold) };
+    events::run(operator, &order, TIMEOUT).map(|(_, report)| report).map_err(|error| error.to_string())
 }
 
-/// Who did a task that was meant for `agent`.
+/// Runs a task that prefers `agent`, and returns the agent that ran it.
 fn task(payer: &Wallet, agent: Option<AgentId>) -> Result<AgentId, String> {
     let order = TaskOrder { agent, ..TaskOrder::new(Module::Named("hello".into()), vec![vec![7]]) };
     tasks::run(payer, &order, &|_| {}).map(|done| done.parts[0].agent).map_err(|error| format!("{error:?}"))
 }
 
-/// Whatever else is in its way at first, it is never done, and in the end refused in these words.
+/// Retries `attempt` until its error contains `words`. Panics if it ever succeeds.
 #[track_caller]
 fn is_refused<T: std::fmt::Debug>(words: &str, attempt: impl Fn() -> Result<T, String>) {
-    wait_until(&format!("a refusal with `{words}`"), PATIENCE, || match attempt().expect_err(words) {
+    wait_until(&format!("a refusal with `{words}`"), TIMEOUT, || match attempt().expect_err(words) {
         refusal if refusal.contains(words) => Ok(()),
         other => Err(other),
     });

@@ -1,8 +1,8 @@
-//! The picture of a run through the modes.
+//! Draws a chart of a run through the operating modes.
 
 use mesh30k_api::health::HealthReport;
 
-/// What a node said at one moment.
+/// A node's health report at one point in time.
 pub(super) struct Sample {
     pub(super) at_s: f64,
     pub(super) seen: HealthReport,
@@ -16,7 +16,7 @@ const MODES: [(&str, &str); 5] = [
     ("emergency", "#e99c9c"),
 ];
 
-/// SVG: the modes as bands; over them the agents that were `alive`, and those that the node counted.
+/// Returns an SVG chart. Bands show the modes, and two lines show the actual and the observed number of running agents.
 pub(super) fn draw(alive: &[(f64, u32)], samples: &[Sample]) -> String {
     let end_s = samples.last().unwrap().at_s;
     let (x, y) = (|at_s: f64| 60 + (at_s / end_s * 880.0) as u32, |percent: u32| 300 - percent * 2);

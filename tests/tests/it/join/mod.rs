@@ -1,4 +1,4 @@
-//! `join` and `doctor` as a newcomer meets them. docs/operating/joining.md lists the ways to fail.
+//! `join` and `doctor` from a new user's point of view. docs/guides/joining.md lists the failure modes.
 
 mod refusals;
 mod running;
@@ -10,12 +10,12 @@ use std::thread;
 
 use mesh30k_testnet::layout::Layout;
 use mesh30k_testnet::size::Size;
-use mesh30k_tests::cli::{Answer, unwrapped};
+use mesh30k_tests::cli::{CommandOutput, unwrapped};
 
 const PORTAL: &str = "<!doctype html><title>Welcome, guest</title>";
 
 #[track_caller]
-fn says(answer: &Answer, code: i32, parts: &[&str]) {
+fn says(answer: &CommandOutput, code: i32, parts: &[&str]) {
     let said = format!("{}\n{}", answer.stdout, answer.stderr);
     assert_eq!(answer.code, Some(code), "{said}");
     for part in parts {
@@ -23,12 +23,12 @@ fn says(answer: &Answer, code: i32, parts: &[&str]) {
     }
 }
 
-/// A network of which no node runs; its file is `NAME/network.json`.
+/// Creates a network without starting any node. Its file is `NAME/network.json`.
 fn laid_out(home: &Path, name: &str) -> Layout {
     Layout::create(&home.join(name), Size::new(1, 1, 1).unwrap()).unwrap()
 }
 
-/// The port of a web server that gives this answer to everything, until the test ends.
+/// Starts an HTTP server that always sends this response, and returns its port. It runs until the test ends.
 fn serve(status: &str, body: &str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -39,7 +39,7 @@ fn serve(status: &str, body: &str) -> u16 {
             thread::spawn(move || {
                 stream.read_exact(&mut [0])?;
                 stream.write_all(answer.as_bytes())?;
-                // Closed with something unread, the connection would be reset and the answer lost.
+                // Closing with unread data would reset the connection and lose the response.
                 stream.read_to_end(&mut Vec::new())
             });
         }

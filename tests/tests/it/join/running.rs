@@ -1,4 +1,4 @@
-//! A newcomer beside a mesh that runs.
+//! A new node that joins a running mesh.
 
 use std::fs;
 
@@ -8,39 +8,40 @@ use mesh30k_tests::mesh::TestMesh;
 
 use super::{PORTAL, laid_out, says, serve};
 
-/// Flags for ports that nobody has.
+/// Returns listen flags with free ports.
 fn own_ports() -> [String; 2] {
     let mut ports = Ports::default();
     ["--listen=/ip4/127.0.0.1/tcp/", "--api-listen=127.0.0.1:"].map(|flag| format!("{flag}{}", ports.free().unwrap()))
 }
 
 #[test]
-fn a_newcomer_that_is_killed_at_each_step_joins_once_and_is_found_by_other_commands() {
+fn interrupted_join_resumes_and_registers_once() {
     let (mesh, home) = (TestMesh::start(2, 1, 4), tempfile::tempdir().unwrap());
     let (shell, [listen, api]) = (Shell::new(home.path()), own_ports());
     let url =
         format!("http://127.0.0.1:{}/", serve("200 OK", &fs::read_to_string(mesh.layout().network_file()).unwrap()));
     let join = ["join", &url, "--agents=2", &listen, &api];
-    for step in ["came without TLS", "ok keys", "ok peers", "ok ledger", "ok registration"] {
+    for step in ["downloaded without TLS", "ok keys", "ok peers", "ok ledger", "ok registration"] {
         shell.start(&join).wait_for(step);
     }
-    // Network and flags are remembered.
+    // `join` needs no arguments now, because it saved the network and the flags.
     let node = shell.start(&["join"]);
-    for words in ["node 3 with 2 agents", "ok service", "reachability", "ok balance", "ok page", "ledger balance node"]
+    for words in
+        ["node 3 with 2 agents", "ok service", "reachability", "ok balance", "ok dashboard", "ledger balance node"]
     {
         node.wait_for(words);
     }
-    says(&shell.run(&join), 0, &["runs already"]);
+    says(&shell.run(&join), 0, &["already running"]);
     says(&shell.run(&["ledger", "balance", "node"]), 0, &["FTNS"]);
     says(&shell.run(&["doctor"]), 0, &["ok bootstrap 2 of 2", "ok clock", "ok ledger", "ok registration"]);
 
     says(&node.interrupt(), 0, &["Stopped."]);
-    says(&shell.run(&["status"]), 3, &["does not run", "mesh30k join"]);
-    says(&shell.run(&["doctor"]), 1, &["ok bootstrap", "ok clock", "FAIL node it does not run"]);
+    says(&shell.run(&["status"]), 3, &["is not running", "mesh30k join"]);
+    says(&shell.run(&["doctor"]), 1, &["ok bootstrap", "ok clock", "FAIL node not running"]);
 }
 
 #[test]
-fn join_and_doctor_say_of_each_bootstrap_node_why_it_is_no_way_in() {
+fn join_and_doctor_diagnose_each_bootstrap_node() {
     let (mesh, home) = (TestMesh::start(2, 1, 4), tempfile::tempdir().unwrap());
     let (other, [listen, api]) = (laid_out(home.path(), "other"), own_ports());
     let shell = Shell::new(home.path()).with("ALL_PROXY", "http://127.0.0.1:1");
@@ -48,11 +49,11 @@ fn join_and_doctor_say_of_each_bootstrap_node_why_it_is_no_way_in() {
     let ways = [
         ("/ip4/127.0.0.1/tcp/1", "FAIL bootstrap 127.0.0.1:1 refuses connections"),
         ("/dns4/nowhere.invalid/tcp/7430", "FAIL dns nowhere.invalid:7430 does not resolve"),
-        // TCP has a route to multicast addresses on no machine.
-        ("/ip4/224.0.0.1/tcp/7430", "needs IPv4, for which this machine has no route"),
-        ("/ip6/ff0e::1/tcp/7430", "needs IPv6, for which this machine has no route"),
+        // No machine has a TCP route to a multicast address.
+        ("/ip4/224.0.0.1/tcp/7430", "needs IPv4, but this machine has no IPv4 route"),
+        ("/ip6/ff0e::1/tcp/7430", "needs IPv6, but this machine has no IPv6 route"),
         (&portal, "answers, but not as a node; sign in"),
-        (&mesh.node(1).address, "of another network"),
+        (&mesh.node(1).address, "belongs to another network"),
     ];
     let bootstrap = format!("--set=network.bootstrap={}", ways.map(|(address, _)| address).join(","));
     let stuck = shell.start(&["join", "other/network.json", &bootstrap, &listen, &api]);
@@ -64,5 +65,5 @@ fn join_and_doctor_say_of_each_bootstrap_node_why_it_is_no_way_in() {
     let (file, other_key) = (mesh.layout().network_file(), other.nodes[0].address.rsplit('/').next().unwrap());
     let impostor = format!("--set=network.bootstrap=/ip4/127.0.0.1/tcp/{}/p2p/{other_key}", mesh.node(1).p2p_port);
     says(&shell.run(&["node", "init", "--network", file.to_str().unwrap(), "--dir=misled", &impostor]), 0, &[]);
-    says(&shell.run(&["doctor", "--dir=misled"]), 1, &["has another key", "tell the operators"]);
+    says(&shell.run(&["doctor", "--dir=misled"]), 1, &["has a different key", "contact the operators"]);
 }

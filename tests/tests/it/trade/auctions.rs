@@ -1,4 +1,4 @@
-//! A reverse auction from the call for bids to the paid work.
+//! A reverse auction, from opening it to paying the winner.
 
 use std::fs;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use serde_json::Value;
 
 use super::people::{People, made, words};
 
-/// How long the auction may take to be closed once its last phase has begun.
+/// The timeout for the auction to close after its reveal phase has started.
 const CLOSED_MAX: Duration = Duration::from_secs(90);
 
 fn show(people: &People<'_>, auction: &str) -> Value {
     people.json(&["market", "auction", "show", auction])
 }
 
-/// The bids kept beside a key.
+/// Returns the number of unrevealed bids that are stored next to a key file.
 fn kept(people: &People<'_>, key: &str) -> usize {
-    people.json(&["market", "auction", "kept", "--key", key]).as_array().unwrap().len()
+    people.json(&["market", "auction", "saved", "--key", key]).as_array().unwrap().len()
 }
 
-/// Operators 1 to 3 bid; nobody sees what.
+/// Submits bids from nodes 1 to 3 and checks that their prices stay hidden. Returns the auction id.
 pub(crate) fn bids_are_sealed(people: &People<'_>) -> String {
     let open = ["market", "auction", "open", "hello", "--max-price", "2", "--key", "alice"];
     let auction = made(&people.json(&[&open[..], &["--bid-seconds", "20", "--open-seconds", "20"]].concat()));
@@ -32,7 +32,7 @@ pub(crate) fn bids_are_sealed(people: &People<'_>) -> String {
         assert!(said.contains("sealed: final in block") && said.contains("reveal"), "{said}");
     }
     let key = people.operator(1);
-    // The bid is kept beside the key, for its owner's eyes.
+    // The bid's price and salt are stored locally, next to the key file.
     let folder = people.mesh.node(1).data_dir.join("keys/bids");
     let file = fs::read_dir(&folder).unwrap().next().unwrap().unwrap().path();
     let text = fs::read_to_string(&file).unwrap();
@@ -44,17 +44,17 @@ pub(crate) fn bids_are_sealed(people: &People<'_>) -> String {
     assert!(people.done(&["market", "auction", "list"]).contains(&auction));
 
     people.misused(&words(&bid("0.8", &key)), "can't be changed");
-    people.refused(&words(&bid("0.9", &key)), "bid already");
-    assert_eq!(fs::read_to_string(&file).unwrap(), text, "a bid that stands is kept");
+    people.refused(&words(&bid("0.9", &key)), "already bid");
+    assert_eq!(fs::read_to_string(&file).unwrap(), text, "the existing bid is kept");
     people.misused(&words(&bid("2.1", &people.operator(2))), "2.000000 FTNS");
-    people.refused(&words(&bid("1", "alice")), "opener of the auction");
+    people.refused(&words(&bid("1", "alice")), "its own auction");
     assert_eq!(kept(people, "alice"), 0, "what the ledger refused is forgotten");
-    people.refused(&["market", "auction", "reveal", &auction, "--key", &key], "may be done after");
+    people.refused(&["market", "auction", "reveal", &auction, "--key", &key], "too early");
     people.misused(&["market", "auction", "reveal", &auction, "--key", "bob"], "no bid of this key");
     auction
 }
 
-/// Two open their bids, the third one does not.
+/// Reveals two of the three bids and checks their order.
 pub(crate) fn bids_are_opened(people: &People<'_>, auction: &str) {
     for number in [1, 2] {
         let key = people.operator(number);
@@ -66,12 +66,12 @@ pub(crate) fn bids_are_opened(people: &People<'_>, auction: &str) {
     let bids = show(people, auction)["bids"].clone();
     let prices: Vec<Option<u64>> = bids.as_array().unwrap().iter().map(|bid| bid["opened"]["price"].as_u64()).collect();
     assert_eq!(prices, [Some(400_000), Some(900_000), None], "the best first, the sealed last: {bids}");
-    // (0.4 FTNS + a gram at 0.1 FTNS) / (500 thousandths x a half).
+    // The score is (a price of 0.4 FTNS + 1 g of carbon at 0.1 FTNS) / (reputation 0.5 x confidence 0.5).
     assert_eq!((&bids[0]["confidence_ppm"], &bids[0]["score_uftns"]), (&500_000.into(), &2_000_000.into()), "{bids}");
 }
 
-/// The winner alone does the task, for what it bid at most; who hid a bid pays for it.
-pub(crate) fn the_best_bid_does_the_work(people: &People<'_>, auction: &str) {
+/// Checks that the winner runs the task for at most its bid, and that an unrevealed bid costs reputation.
+pub(crate) fn best_bidder_runs_task(people: &People<'_>, auction: &str) {
     let closed = wait_until("the auction is closed", CLOSED_MAX, || {
         let shown = show(people, auction);
         if shown["record"]["closed"] == true { Ok(shown) } else { Err(shown.to_string()) }
@@ -86,7 +86,7 @@ pub(crate) fn the_best_bid_does_the_work(people: &People<'_>, auction: &str) {
     assert_eq!(people.number_of(host), 2, "{done}");
     assert_eq!(done["receipts_verified"], 1, "{done}");
     assert_eq!(show(people, auction)["escrow"]["status"], "settled");
-    people.misused(&["task", "work", auction, "hello", "--key", "alice"], "paid already");
+    people.misused(&["task", "work", auction, "hello", "--key", "alice"], "already paid");
     assert_eq!(kept(people, &people.operator(3)), 1);
     let reputations = [1, 2, 3].map(|number| people.reputation(&people.operator(number)));
     assert_eq!(
@@ -94,10 +94,10 @@ pub(crate) fn the_best_bid_does_the_work(people: &People<'_>, auction: &str) {
         [500, 500, 480],
         "a part paid: +2, a gram expected of almost nothing: -2; a bid never opened: -20"
     );
-    let served = people.json(&["contribution", "standing", &people.operator(2)]);
+    let served = people.json(&["contribution", "reputation", &people.operator(2)]);
     let confidence = served["confidence_ppm"].as_u64().unwrap();
     assert!((437_500..440_000).contains(&confidence), "an eighth of what it was is gone: {served}");
     assert_eq!(served["calibrated"]["because"], auction, "{served}");
-    let said = people.done(&["contribution", "standing", &people.operator(2)]);
+    let said = people.done(&["contribution", "reputation", &people.operator(2)]);
     assert!(said.contains("confidence") && said.contains(auction), "{said}");
 }

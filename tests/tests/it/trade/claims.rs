@@ -1,4 +1,4 @@
-//! A part that was done and not paid: claimed by its host, disputed, ruled on, paid by silence.
+//! Claims for unpaid work: disputes, panel rulings and automatic payment of undisputed claims. Also task cancellation.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use serde_json::Value;
 
 use super::people::{People, made, words};
 
-/// How long one transaction of the test's own may take.
+/// The timeout for a transaction to become final.
 const FINAL_MAX: Duration = Duration::from_secs(20);
-/// How long what falls due on the ledger may take to be carried out.
+/// The time allowed for a due event on the ledger to execute.
 const DUE_MAX: Duration = Duration::from_secs(60);
 
-/// A part that was done and not paid.
+/// A part that was completed but not paid for.
 struct Unpaid {
     escrow: String,
-    /// Number of the node that did it, and its operator's key.
+    /// The number of the node that ran the part. `key` is the path of that node's account key.
     host: u32,
     key: String,
 }
@@ -36,16 +36,16 @@ fn unpaid(people: &People<'_>, input: &str) -> Unpaid {
     Unpaid { escrow, host, key: people.operator(host) }
 }
 
-/// The words of the claim on the only part, to the host's own node, which remembers its receipt.
+/// Returns the arguments that claim the task's only part. They name the node that ran it, which stores the receipt.
 fn claim(people: &People<'_>, unpaid: &Unpaid, key: &str) -> Vec<String> {
     let api = people.mesh.node(unpaid.host).api_url();
     ["market", "claim", "part", &unpaid.escrow, "0", "--key", key, "--api", &api].map(str::to_owned).to_vec()
 }
 
 fn bond(people: &People<'_>, host: u32) {
-    // One part in ten is ever looked at: ten times the price of a part answers for the other nine. A claim that is refused takes a
-    // tenth of it.
-    let op = Operation::Bond(Bond { duty: StakeRole::Host, amount: Uftns::ftns(20) });
+    // Only one part in ten is checked, so a claim needs a bond of ten times the part's price. A refused claim costs a
+    // tenth of the bond.
+    let op = Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns::ftns(20) });
     people.operators_wallet(host).execute(op, FINAL_MAX).unwrap();
 }
 
@@ -53,7 +53,7 @@ fn record(people: &People<'_>, escrow: &str) -> Value {
     people.json(&["market", "claim", "show", escrow])["claims"][0]["record"].clone()
 }
 
-/// The others, once the lot was drawn.
+/// Waits until the dispute panel is selected, and returns the key paths of its members: all nodes except the worker.
 fn panel(people: &People<'_>, unpaid: &Unpaid) -> Vec<String> {
     let drawn = wait_until("a panel is drawn", DUE_MAX, || {
         let record = record(people, &unpaid.escrow);
@@ -75,12 +75,12 @@ fn panel(people: &People<'_>, unpaid: &Unpaid) -> Vec<String> {
 fn dispute(people: &People<'_>, escrow: &str) {
     people.refused(&["market", "claim", "dispute", escrow, "--key", "bob"], "belongs to");
     people.done(&["market", "claim", "dispute", escrow, "--key", "alice"]);
-    people.refused(&["market", "claim", "dispute", escrow, "--key", "alice"], "disputed or decided already");
+    people.refused(&["market", "claim", "dispute", escrow, "--key", "alice"], "already disputed or decided");
 }
 
-pub(crate) fn a_panel_rules_for_the_worker_and_for_the_opener(people: &People<'_>) {
+pub(crate) fn panel_rules_for_either_side(people: &People<'_>) {
     let first = unpaid(people, "one");
-    people.refused(&words(&claim(people, &first, &first.key)), "bonded as host");
+    people.refused(&words(&claim(people, &first, &first.key)), "insufficient host stake");
     people.mesh.numbers().into_iter().for_each(|number| bond(people, number));
     people.refused(&words(&claim(people, &first, "bob")), "belongs to");
     let elsewhere = ["market", "claim", "part", &first.escrow, "7", "--key", &first.key];
@@ -93,7 +93,7 @@ pub(crate) fn a_panel_rules_for_the_worker_and_for_the_opener(people: &People<'_
     let rule = |unpaid: &Unpaid, ruling: &str, key: &str| {
         ["market", "claim", "rule", &unpaid.escrow, ruling, "--key", key].map(str::to_owned).to_vec()
     };
-    people.refused(&words(&rule(&first, "pay", &first.key)), "was not drawn");
+    people.refused(&words(&rule(&first, "pay", &first.key)), "is not on the panel");
     let (before, reputation) = (people.balance(&first.key), people.reputation(&first.key));
     for key in &reviewers {
         assert!(people.done(&["market", "claim", "list", "--panel", key]).contains(&first.escrow));
@@ -103,7 +103,7 @@ pub(crate) fn a_panel_rules_for_the_worker_and_for_the_opener(people: &People<'_
     assert_eq!(record(people, &first.escrow)["status"], "paid");
     let said = people.done(&["market", "claim", "show", &first.escrow]);
     assert!(said.contains("1 of 1 parts paid") && said.contains("ruled for the worker"), "{said}");
-    // The part's price, and alice's bond of 1 FTNS.
+    // The worker receives the part's price and Alice's dispute bond of 1 FTNS.
     assert!(people.balance(&first.key) > before + 1_000_000);
     assert_eq!(people.reputation(&first.key), reputation + 2);
 
@@ -116,24 +116,24 @@ pub(crate) fn a_panel_rules_for_the_worker_and_for_the_opener(people: &People<'_
     }
     assert_eq!(record(people, &second.escrow)["status"], "refused");
     assert_eq!(people.reputation(&second.key), reputation - 100);
-    people.refused(&words(&claim(people, &second, &second.key)), "claimed already");
+    people.refused(&words(&claim(people, &second, &second.key)), "already claimed");
 }
 
-/// Who neither pays nor disputes has agreed.
-pub(crate) fn silence_pays(people: &People<'_>) {
+/// Checks that a claim is paid automatically if the requester does not dispute it within the challenge window.
+pub(crate) fn undisputed_claim_is_paid(people: &People<'_>) {
     let proposed = people.json(&["gov", "propose", "a second to dispute", "challenge_ms=1000", "--key", "alice"]);
     let proposal = made(&proposed);
     for key in ["alice", "bob"] {
         people.done(&["gov", "vote", &proposal, "yes", "--key", key]);
     }
-    wait_until("the vote is carried out", DUE_MAX, || {
+    wait_until("the proposal is executed", DUE_MAX, || {
         let shown = people.json(&["gov", "show", &proposal]);
         if shown["status"] == "Executed" { Ok(()) } else { Err(shown.to_string()) }
     });
     let third = unpaid(people, "three");
     let before = people.balance(&third.key);
     people.done(&words(&claim(people, &third, &third.key)));
-    wait_until("the claim nobody disputed is paid", DUE_MAX, || {
+    wait_until("the undisputed claim is paid", DUE_MAX, || {
         let record = record(people, &third.escrow);
         if record["status"] == "paid" { Ok(()) } else { Err(record.to_string()) }
     });
@@ -141,14 +141,14 @@ pub(crate) fn silence_pays(people: &People<'_>) {
     assert!(people.done(&["market", "claim", "list"]).contains("No claim is undecided"));
 }
 
-pub(crate) fn only_its_opener_calls_a_task_off(people: &People<'_>) {
+pub(crate) fn only_opener_can_cancel_task(people: &People<'_>) {
     let opened = people.json(&["task", "open", "hello", "--key", "alice"]);
     let cancel = |key| ["task", "cancel", opened["escrow"].as_str().unwrap(), "--key", key];
     people.refused(&cancel("bob"), "escrow");
-    assert!(people.done(&cancel("alice")).contains("what is not paid comes back at"));
+    assert!(people.done(&cancel("alice")).contains("unpaid funds are refunded at"));
 }
 
-/// A module that loads and then traps: its types, functions, memory, exports, and the code of `alloc` (1024) and `run` (`unreachable`).
+/// A WebAssembly module that loads but traps when it runs: `alloc` returns 1024, and `run` executes `unreachable`.
 const TRAPS: &[u8] = b"\0asm\x01\0\0\0\
     \x01\x0c\x02\x60\x01\x7f\x01\x7f\x60\x02\x7f\x7f\x01\x7e\
     \x03\x03\x02\x00\x01\
@@ -156,11 +156,11 @@ const TRAPS: &[u8] = b"\0asm\x01\0\0\0\
     \x07\x18\x03\x06memory\x02\x00\x05alloc\x00\x00\x03run\x00\x01\
     \x0a\x0b\x02\x05\x00\x41\x80\x08\x0b\x03\x00\x00\x0b";
 
-pub(crate) fn a_task_that_can_not_be_done_is_called_off_by_itself(people: &People<'_>) {
+pub(crate) fn failed_task_is_cancelled_automatically(people: &People<'_>) {
     let module = people.home.join("traps.wasm");
     std::fs::write(&module, TRAPS).unwrap();
     let answer = people.run(&["task", "run", module.to_str().unwrap(), "--key", "alice"]);
-    assert!(answer.code != Some(0) && answer.stderr.contains("cancelled, what is not paid"), "{answer:?}");
+    assert!(answer.code != Some(0) && answer.stderr.contains("cancelled, unpaid funds"), "{answer:?}");
     let escrow = answer.stderr.split_whitespace().skip_while(|word| *word != "escrow").nth(1).unwrap().parse().unwrap();
     wait_until("nothing is locked any more", DUE_MAX, || {
         let seen = people.mesh.api(1).escrow(&escrow).map_err(|error| error.to_string())?.escrow;

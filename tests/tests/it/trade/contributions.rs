@@ -1,4 +1,4 @@
-//! A contribution from its claim to its pay, and what is known of an account afterwards.
+//! A contribution from claim to payment, and its effect on the account's standing.
 
 use std::fs;
 
@@ -11,28 +11,28 @@ pub(crate) fn attested_work_is_paid(people: &People<'_>) {
     fs::write(&paper, "rain of Kenya, explained").unwrap();
     let (paper, content) = (paper.to_str().unwrap(), Hash::of(b"rain of Kenya, explained").to_string());
     people.done(&["market", "publish", &content, "--price", "1", "--key", "alice"]);
-    people.refused(&["market", "rate-content", &content, "4", "--key", "bob"], "purchase by");
+    people.refused(&["market", "rate-content", &content, "4", "--key", "bob"], "has not bought");
     people.done(&["market", "buy", &content, "--max-price", "1", "--key", "bob"]);
     people.misused(&["market", "rate-content", &content, "6", "--key", "bob"], "6");
     people.done(&["market", "rate-content", &content, "4", "--key", "bob"]);
-    people.refused(&["market", "rate-content", &content, "5", "--key", "bob"], "rated the content already");
+    people.refused(&["market", "rate-content", &content, "5", "--key", "bob"], "already rated the content");
 
     let claim = ["contribution", "claim", "research", paper, "25", "--key", "alice"];
     let said = people.done(&claim);
     assert!(said.contains(&content), "the file's hash is the evidence: {said}");
-    people.refused(&claim, "claimed already");
-    people.refused(&["contribution", "claim", "hosting", paper, "25", "--key", "alice"], "paid by the ledger itself");
+    people.refused(&claim, "already claimed");
+    people.refused(&["contribution", "claim", "hosting", paper, "25", "--key", "alice"], "paid automatically");
     people.misused(&["contribution", "claim", "charm", paper, "25", "--key", "alice"], "charm");
     people.misused(&["contribution", "claim", "data", "nothing", "25", "--key", "alice"], "neither a hash");
     let (first, second) = (people.operator(1), people.operator(2));
-    people.refused(&["contribution", "attest", &content, "--key", "bob"], "is no reviewer");
+    people.refused(&["contribution", "attest", &content, "--key", "bob"], "does not hold the reviewer role");
     let said = people.done(&["contribution", "attest", paper, "--key", &first]);
     assert!(said.contains("attested by 1"), "{said}");
-    assert!(people.done(&["contribution", "list"]).contains("not yet, 1 of 2 words"));
-    people.refused(&["contribution", "attest", &content, "--key", &first], "attested the contribution already");
+    assert!(people.done(&["contribution", "list"]).contains("not yet, 1 of 2 attestations"));
+    people.refused(&["contribution", "attest", &content, "--key", &first], "already attested the contribution");
     people.done(&["contribution", "attest", &content, "--key", &second]);
 
-    // Bob's use is an impact of 1,000; of 250,000 ppm it brings 1,000 / 101,000, so 2,475 ppm of 25 FTNS on top.
+    // Bob's purchase gives an impact score of 1,000. The bonus is 250,000 ppm x 1,000 / 101,000 = 2,475 ppm of 25 FTNS.
     let paid = 25_000_000 + 25_000_000_u64 * 2_475 / 1_000_000;
     let shown = people.json(&["contribution", "show", &content]);
     assert_eq!(shown["record"]["paid"], paid, "{shown}");
@@ -42,16 +42,16 @@ pub(crate) fn attested_work_is_paid(people: &People<'_>) {
     assert_eq!((&research["share"], &research["paid"]), (&150_000_000.into(), &paid.into()), "15 % of 1,000 FTNS");
     assert_eq!(people.json(&["contribution", "list", "--of", "bob"])["contributions"].as_array().unwrap().len(), 0);
 
-    let alice = people.json(&["contribution", "standing", "alice"]);
+    let alice = people.json(&["contribution", "reputation", "alice"]);
     let own = &alice["contents"][0];
     assert_eq!((&own["impact"], &own["bonus_ppm"]), (&1_000.into(), &2_475.into()), "{alice}");
     assert_eq!(own["impact_by_kind"]["uses"], 1_000, "{alice}");
     assert_eq!((&own["record"]["uses"], &own["record"]["stars"]), (&1.into(), &4.into()), "{alice}");
-    let said = people.done(&["contribution", "standing", "alice"]);
+    let said = people.done(&["contribution", "reputation", "alice"]);
     assert!(said.contains("never changed") && said.contains("4.0") && said.contains("research"), "{said}");
-    let offices = people.done(&["contribution", "standing", &first]);
-    assert!(["oracle", "reviewer", "guardian"].iter().all(|office| offices.contains(office)), "{offices}");
-    assert!(offices.contains("for its seat since"), "what a validator is paid next: {offices}");
+    let roles = people.done(&["contribution", "reputation", &first]);
+    assert!(["oracle", "reviewer", "guardian"].iter().all(|role| roles.contains(role)), "{roles}");
+    assert!(roles.contains("for its validator seat since"), "what a validator is paid next: {roles}");
     let missing = people.run(&["contribution", "show", &Hash::ZERO.to_string()]);
     assert!(missing.code == Some(4) && missing.stderr.contains("no contribution"), "{missing:?}");
 }

@@ -1,12 +1,12 @@
-//! The mesh's people at their shells: alice and bob, and the operators of the nodes, who hold every office.
+//! Runs commands as Alice, Bob or a node's owner. Each node's account is an oracle, a reviewer and a guardian.
 
 use std::path::Path;
 
-use mesh30k_api::client::ApiClient;
-use mesh30k_api::client::wallet::Wallet;
 use mesh30k_api::status::Status;
+use mesh30k_client::ApiClient;
+use mesh30k_client::wallet::Wallet;
 use mesh30k_keys::identity::read_account_key;
-use mesh30k_tests::cli::{Answer, Shell};
+use mesh30k_tests::cli::{CommandOutput, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use serde_json::Value;
 
@@ -21,23 +21,23 @@ impl<'a> People<'a> {
         Self { mesh, home, shell: Shell::of(home, mesh) }
     }
 
-    /// The path of the key of a node's account.
+    /// Returns the path of a node's account key.
     pub(crate) fn operator(&self, number: u32) -> String {
         self.mesh.node(number).data_dir.join("keys/account.key").to_str().unwrap().to_owned()
     }
 
-    /// A wallet of that key.
+    /// Returns a wallet for a node's account.
     pub(crate) fn operators_wallet(&self, number: u32) -> Wallet {
         let key = read_account_key(Path::new(&self.operator(number))).unwrap();
-        // Its requests may wait at the node until something is final.
+        // Use the default timeout, because wallet requests may long-poll for finality.
         Wallet::open(ApiClient::new(&self.mesh.node(number).api_url()), key).unwrap()
     }
 
-    pub(crate) fn run(&self, words: &[&str]) -> Answer {
+    pub(crate) fn run(&self, words: &[&str]) -> CommandOutput {
         self.shell.run(words)
     }
 
-    /// What a command says that does what it was told to.
+    /// Asserts that a command succeeds, and returns its standard output.
     #[track_caller]
     pub(crate) fn done(&self, words: &[&str]) -> String {
         let answer = self.run(words);
@@ -51,14 +51,14 @@ impl<'a> People<'a> {
         serde_json::from_str(&self.done(&words)).unwrap()
     }
 
-    /// A command whose words are right and that node or ledger refuse.
+    /// Asserts that the node or the ledger rejects a command (exit code 4) with a message that contains `part`.
     #[track_caller]
     pub(crate) fn refused(&self, words: &[&str], part: &str) {
         let answer = self.run(words);
         assert!(answer.code == Some(4) && answer.stderr.contains(part), "`{part}` is not in {words:?}: {answer:?}");
     }
 
-    /// A command whose words can't be meant.
+    /// Asserts that a command fails with a usage error (exit code 2) that contains `part`.
     #[track_caller]
     pub(crate) fn misused(&self, words: &[&str], part: &str) {
         let answer = self.run(words);
@@ -66,14 +66,14 @@ impl<'a> People<'a> {
     }
 
     pub(crate) fn reputation(&self, account: &str) -> u64 {
-        self.json(&["contribution", "standing", account])["reputation"].as_u64().unwrap()
+        self.json(&["contribution", "reputation", account])["reputation"].as_u64().unwrap()
     }
 
     pub(crate) fn balance(&self, account: &str) -> u64 {
         self.json(&["ledger", "balance", account])["balance_uftns"].as_u64().unwrap()
     }
 
-    /// The node's number here that the ledger knows as `id`.
+    /// Returns the number of the node whose ledger id is `id`.
     pub(crate) fn number_of(&self, id: u64) -> u32 {
         let is_it = |status: Status| status.node.is_some_and(|node| node.0 == id);
         let mut numbers = self.mesh.numbers().into_iter();
@@ -81,12 +81,12 @@ impl<'a> People<'a> {
     }
 }
 
-/// The name of what a transaction made.
+/// Returns the id of the object that a transaction created.
 pub(crate) fn made(row: &Value) -> String {
     row["created"][0].as_str().unwrap_or_else(|| panic!("nothing was made: {row}")).to_owned()
 }
 
-/// Words that were put together.
+/// Borrows owned arguments as string slices.
 pub(crate) fn words(owned: &[String]) -> Vec<&str> {
     owned.iter().map(String::as_str).collect()
 }

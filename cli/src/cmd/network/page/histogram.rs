@@ -1,4 +1,4 @@
-//! The last event around its T.
+//! SVG histogram of the last event's release times relative to T.
 
 use mesh30k_api::report::LastEventRow;
 use mesh30k_terminal::{grouped, percent};
@@ -6,11 +6,12 @@ use mesh30k_terminal::{grouped, percent};
 use super::html::{Html, html};
 use crate::units::utc;
 
-/// Each is an edge of the mesh's own buckets, so that none has to be split.
+/// Bin edges, in milliseconds from T. They align with the bucket edges of the nodes' histograms, so each bucket falls
+/// into exactly one bin.
 const EDGES_MS: [i64; 13] = [-50, -10, -8, -6, -4, -2, 0, 2, 4, 6, 8, 10, 50];
-/// The bars within 10 ms of T.
+/// Indices of the bars that are within 10 ms of T.
 const WINDOW: std::ops::Range<usize> = 2..12;
-/// Those between and beyond the edges, and one for who never acted.
+/// Number of bars: one per bin (including underflow and overflow), plus one for agents that never acted.
 const BARS: usize = EDGES_MS.len() + 2;
 const FLOOR_PX: u64 = 170;
 const TALLEST_PX: u64 = 145;
@@ -43,7 +44,7 @@ pub(super) fn render(event: &LastEventRow) -> Html {
         html!(r#"<text class="quiet" x="{}" y="188">{}</text>"#, x(bar.into()), label)
     });
     html!(
-        r#"<p class="headline"><b>{}</b><span>{} of {} agents acted within 10 ms of T, as the mesh estimates it.
+        r#"<p class="headline"><b>{}</b><span>{} of {} agents acted within 10 ms of T, by the mesh's own estimate.
 <small>T was {}.</small></span></p>
 <svg class="histogram" aria-hidden="true"><rect class="band" x="{}" width="{}" height="170" rx="4"/>{}{}
 <line x2="100%" y1="170" y2="170"/><text class="quiet" x="8" y="188">ms</text><text class="quiet" x="96.5%" y="188">never</text></svg>"#,
@@ -67,13 +68,18 @@ fn counts(event: &LastEventRow) -> [u64; BARS] {
     counts
 }
 
-#[test]
-fn everybody_enrolled_stands_in_one_bar() {
-    let row = |from_us| mesh30k_api::events::ReleaseErrorRow { from_us, to_us: None, count: 1 };
-    let errors = [None, Some(-10_000), Some(-50), Some(0), Some(8_000), Some(10_000), Some(50_000)].map(row).into();
-    let (event, at) = (mesh30k_core::event::EventId([0; 16]), mesh30k_ledger::types::TimeMs(0));
-    assert_eq!(
-        counts(&LastEventRow { event, at, enrolled: 10, errors }),
-        [1, 0, 1, 0, 0, 0, 1, 1, 0, 0, 0, 1, 1, 1, 3]
-    );
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_enrolled_agent_is_counted_once() {
+        let row = |from_us| mesh30k_api::events::ReleaseErrorRow { from_us, to_us: None, count: 1 };
+        let errors = [None, Some(-10_000), Some(-50), Some(0), Some(8_000), Some(10_000), Some(50_000)].map(row).into();
+        let (event, at) = (mesh30k_arrival_core::event::EventId([0; 16]), mesh30k_ledger::types::TimeMs(0));
+        assert_eq!(
+            counts(&LastEventRow { event, at, enrolled: 10, errors }),
+            [1, 0, 1, 0, 0, 0, 1, 1, 0, 0, 0, 1, 1, 1, 3]
+        );
+    }
 }

@@ -1,14 +1,14 @@
-//! Markup into which no text gets unescaped.
+//! HTML templating that escapes all interpolated text.
 
 use std::fmt::Display;
 
 use mesh30k_ledger::types::visible;
 
-/// Made by [`html!`] alone. It is no `Display`, so that it can't be mistaken for text.
+/// Escaped markup, built only by [`html!`]. It does not implement `Display`, so it cannot be mistaken for text.
 #[derive(Default)]
 pub(super) struct Html(pub(super) String);
 
-/// What may stand in an element or in an attribute in double quotes.
+/// A value that can be inserted into an element or a double-quoted attribute.
 pub(super) trait Content {
     fn markup(&self) -> String;
 }
@@ -35,17 +35,23 @@ impl FromIterator<Self> for Html {
     }
 }
 
-/// As `format!`, with every argument escaped. `concat!` keeps a template from capturing a variable by name, past the escaping.
+/// Like `format!`, but escapes every argument. `concat!` prevents implicit variable capture, which would bypass
+/// escaping.
 macro_rules! html {
     ($template:expr $(, $value:expr)* $(,)?) => {
-        Html(std::fmt::format(format_args!(concat!($template) $(, super::html::Content::markup(&$value))*)))
+        Html(std::fmt::format(format_args!(concat!($template) $(, $crate::cmd::network::page::html::Content::markup(&$value))*)))
     };
 }
 pub(super) use html;
 
-#[test]
-fn text_stays_text_and_markup_is_escaped_once() {
-    let inner = html!("<b title=\"{0}\">{0}</b>", "\"><i>&\u{202e}");
-    let text = r"&quot;&gt;&lt;i&gt;&amp;\u202e";
-    assert_eq!(html!("<p>{}</p>", inner).0, format!("<p><b title=\"{text}\">{text}</b></p>"));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_escaped_exactly_once() {
+        let inner = html!("<b title=\"{0}\">{0}</b>", "\"><i>&\u{202e}");
+        let text = r"&quot;&gt;&lt;i&gt;&amp;\u202e";
+        assert_eq!(html!("<p>{}</p>", inner).0, format!("<p><b title=\"{text}\">{text}</b></p>"));
+    }
 }

@@ -1,8 +1,8 @@
-// The page is whole without this: it adds the page's own age, and the search.
+// Progressive enhancement: adds the page's age and the node search. The page works without this script.
 'use strict';
 
 const STALE_MINUTES = 15;
-/** Shorter parts of a peer id or an account are everybody's. */
+/** Minimum length of a partial peer ID or account. Shorter strings would match every node. */
 const PART_MIN = 5;
 const [made, verdict, search, found] = ['made', 'verdict', 'find', 'found'].map((id) => document.getElementById(id));
 
@@ -11,7 +11,7 @@ function age() {
   const [length, unit] = minutes < 120 ? [1, 'min'] : minutes < 2880 ? [60, 'hours'] : [1440, 'days'];
   const span = `${Math.floor(minutes / length)} ${unit}`;
   made.textContent = minutes < 1 ? 'just now' : `${span} ago`;
-  // A page that nobody writes any more must not go on saying that all is well.
+  // A page that is no longer regenerated must not keep reporting a healthy network.
   if (minutes >= STALE_MINUTES) Object.assign(verdict, { className: 'warn', textContent: `This page is ${span} old` });
 }
 
@@ -22,7 +22,7 @@ function filter() {
     row.hidden = !(wanted === '' || wanted === row.dataset.node || (wanted.length >= PART_MIN && row.dataset.names.includes(wanted)));
   }
   const shown = rows.filter((row) => !row.hidden).length;
-  found.textContent = shown ? `${shown} of ${rows.length} nodes` : 'No such node was on the ledger. On its machine, "mesh30k doctor" says why.';
+  found.textContent = shown ? `${shown} of ${rows.length} nodes` : 'No matching node is registered. Run "mesh30k doctor" on its machine to find out why.';
 }
 
 age();

@@ -1,15 +1,15 @@
-//! What a node knew of its network at one moment, as a page.
+//! Renders a snapshot of a node's view of the network as the public status page.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::proposals::ProposalRow;
-use mesh30k_api::report::FigureReport;
+use mesh30k_api::report::SliReport;
 use mesh30k_api::status::Status;
 use mesh30k_config::NetworkDescription;
-use mesh30k_core::health::Mode;
 use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_membership_core::health::Mode;
 use mesh30k_terminal::{grouped, percent};
 
 use super::histogram;
@@ -17,10 +17,11 @@ use super::html::{Html, html};
 use crate::output::{from_now, or_dash};
 use crate::units::utc;
 
-/// A chain whose last block is older stands still, or the observer has lost it.
+/// Maximum age of the last block in a healthy chain. An older block means that the chain has stalled or the node is
+/// disconnected.
 const BLOCK_AGE_MAX_MS: u64 = 60_000;
 const PROPOSALS_SHOWN: usize = 5;
-/// Nodes name their versions themselves, so there may be any number.
+/// Maximum number of node groups in a chart. Version strings are self-reported, so there could be any number of groups.
 const GROUPS_SHOWN: usize = 6;
 
 pub(super) struct Snapshot {
@@ -28,7 +29,7 @@ pub(super) struct Snapshot {
     pub(super) network: Option<NetworkDescription>,
     pub(super) nodes: Vec<NodeRow>,
     pub(super) validators: BTreeSet<NodeId>,
-    pub(super) report: FigureReport,
+    pub(super) report: SliReport,
     pub(super) proposals: Vec<ProposalRow>,
 }
 
@@ -39,11 +40,11 @@ impl Snapshot {
             .report
             .last_event
             .as_ref()
-            .map_or_else(|| hint("The nodes that answered know of no event held to T."), histogram::render);
-        let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("not known"));
+            .map_or_else(|| hint("No responding node has a record of a synchronised event."), histogram::render);
+        let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("unknown"));
         let nodes =
             html!("<h3>By reachability</h3>{}<h3>By version</h3>{}", self.nodes_by(|node| node.reach()), versions);
-        let wide = [panel("The last event around T", &event), panel("Find my node", &self.directory())];
+        let wide = [panel("Timing of the last event", &event), panel("Find my node", &self.directory())];
         let narrow =
             [panel("Nodes", &nodes), panel("The last 24 hours", &self.figures()), panel("Votes", &self.votes())];
         let page = html!(
@@ -65,13 +66,13 @@ impl Snapshot {
     fn verdict(&self) -> Html {
         let status = &self.status;
         let (kind, words) = if status.halted.is_some() {
-            ("bad", "The chain has halted at this node".to_owned())
+            ("bad", "The chain has halted on this node".to_owned())
         } else if status.clock.0.saturating_sub(status.final_time.0) > BLOCK_AGE_MAX_MS {
             ("bad", "This node sees no new blocks".to_owned())
         } else if let Some(freeze) = status.freezes.first() {
             ("frozen", format!("Frozen: {} until {}, “{}”", freeze.scope, utc(freeze.until), freeze.reason))
         } else if let Some(mode) = status.health.mode.filter(|mode| *mode != Mode::Full) {
-            ("warn", format!("Mode {mode}: {} of {} agents are there", status.health.active, status.health.counted))
+            ("warn", format!("Mode {mode}: {} of {} agents are active", status.health.active, status.health.counted))
         } else {
             ("good", "The chain is running".to_owned())
         };
@@ -83,7 +84,7 @@ impl Snapshot {
         let answering = || self.nodes.iter().filter(|node| node.version.is_some());
         let block = (
             from_now(status.clock, status.final_time.min(status.clock)).replace("ago", "old"),
-            format!("block {}, when this page was made", grouped(status.final_height.0)),
+            format!("block {}, when this page was generated", grouped(status.final_height.0)),
         );
         let nodes = (
             format!("{} of {}", answering().count(), self.nodes.len()),
@@ -92,17 +93,17 @@ impl Snapshot {
         let upgrade = match &status.protocol.pending {
             Some(next) => (
                 format!("Protocol {}", next.version),
-                format!("once {} validators run it; {} do", next.needed, next.ready.len()),
+                format!("activates when {} validators run it; {} do so far", next.needed, next.ready.len()),
             ),
-            None => ("None voted".to_owned(), format!("protocol {} is in force", status.protocol.version)),
+            None => ("None scheduled".to_owned(), format!("protocol {} is in force", status.protocol.version)),
         };
         let end = match self.network.as_ref().map(|network| (network.ends, &network.successor)) {
-            Some((Some(ends), Some(next))) => (ends.date(), format!("then: {next}")),
+            Some((Some(ends), Some(next))) => (ends.date(), format!("successor: {next}")),
             Some((Some(ends), None)) => (ends.date(), from_now(status.clock, ends)),
-            Some((None, _)) => ("None set".to_owned(), "by the network file".to_owned()),
-            None => ("Not known".to_owned(), "made without the network file".to_owned()),
+            Some((None, _)) => ("None set".to_owned(), "in the network file".to_owned()),
+            None => ("Unknown".to_owned(), "generated without the network file".to_owned()),
         };
-        [("Last final block", block), ("Nodes that answer", nodes), ("Next upgrade", upgrade), ("End date", end)]
+        [("Last final block", block), ("Nodes responding", nodes), ("Next upgrade", upgrade), ("End date", end)]
             .into_iter()
             .map(|(name, (value, note))| {
                 html!("<div><dt>{}</dt><dd><b>{}</b><small>{}</small></dd></div>", name, value, note)
@@ -110,7 +111,7 @@ impl Snapshot {
             .collect()
     }
 
-    /// The largest groups first.
+    /// Renders node counts by group, largest first.
     fn nodes_by(&self, group: impl Fn(&NodeRow) -> &str) -> Html {
         let mut groups: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
         self.nodes.iter().for_each(|node| groups.entry(group(node)).or_insert((0, presence(node))).0 += 1);
@@ -144,22 +145,22 @@ impl Snapshot {
             let (kind, value) = match row.met {
                 Some(true) => ("good", row.value_text()),
                 Some(false) => ("warn", format!("missed: {}", row.value_text())),
-                None => ("quiet", "nothing counted".to_owned()),
+                None => ("quiet", "no data".to_owned()),
             };
             html!(r#"<dt>{} <small>{}</small><dd class="{}">{}"#, row.label, row.target_text(), kind, value)
         });
-        let gap = if total.silent.is_empty() {
+        let gap = if total.unresponsive.is_empty() {
             Html::default()
         } else {
-            hint("Without the counts of nodes that did not answer.")
+            hint("Excludes data from nodes that did not respond.")
         };
         html!(r#"<dl class="facts">{}</dl>{}"#, rows.collect::<Html>(), gap)
     }
 
-    /// Open ones first, then the newest.
+    /// Renders the proposals: open ones first, then the newest.
     fn votes(&self) -> Html {
         if self.proposals.is_empty() {
-            return hint("Nothing was proposed yet.");
+            return hint("No proposals yet.");
         }
         let mut proposals = Vec::from_iter(&self.proposals);
         proposals.sort_by_key(|row| Reverse((row.voting_ends > self.status.clock, row.proposal)));
@@ -177,7 +178,7 @@ fn vote(row: &ProposalRow, now: TimeMs) -> Html {
     ];
     let tally = tally.map(|(name, kind, power)| share(name, kind, (power, row.total), &percent(power, row.total)));
     let ends = if row.voting_ends > now { "ends" } else { "ended" };
-    let state = hint(&format!("{}; voting {ends} {}. Of all voting power:", row.status, utc(row.voting_ends)));
+    let state = hint(&format!("{}; voting {ends} {}. Share of total voting power:", row.status, utc(row.voting_ends)));
     let changes: Html = row.changes.iter().map(|change| hint(change)).collect();
     html!("<article><h3>{}. {}</h3>{}{}{}</article>", row.proposal, row.title, changes, state, Html::from_iter(tally))
 }

@@ -1,5 +1,5 @@
-//! A leader whose process stands still for a minute and goes on: it has to find out that it was replaced before anybody is told anything
-//! else, and there is one history.
+//! Tests in which the leader's process is paused for a minute. After resuming, the old leader must not acknowledge any
+//! proposal in its old term. All members must agree on one history.
 
 mod runtime;
 
@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 
 type Sets = Arc<Mutex<Vec<GroupSet<Stoppable>>>>;
 
-/// Delivers at once and waits no longer than it was told; what a stopped process was sent waits for it.
+/// A zero-latency transport with request timeouts. Requests to a paused process wait until it resumes.
 struct Wire {
     sets: Sets,
     me: MemberId,
@@ -42,7 +42,7 @@ impl Transport for Wire {
         let (set, me) = (self.sets.lock().unwrap()[target as usize - 1].clone(), self.me);
         Box::pin(async move {
             let answer = of(target, async move { set.handle(me, group, lane, &request).await });
-            // A task of its own: the request arrives even if nobody waits for the answer any more.
+            // Spawn a task, so that the request is delivered even if the caller times out.
             let answer = SimRuntime::spawn(answer);
             match SimRuntime::timeout(ttl, answer).await {
                 Ok(Ok(answer)) => Ok(answer),
@@ -84,7 +84,7 @@ async fn start(history: &Arc<Mutex<History>>) -> Vec<Member> {
     members
 }
 
-/// Waits for a leader other than `not`.
+/// Waits for a leader and returns its index. The member at index `not` is excluded.
 async fn leader(members: &[Member], not: Option<usize>) -> usize {
     for _ in 0..600 {
         let leads = |(at, member): &(usize, &Member)| Some(*at) != not && member.group.is_ready_leader();
@@ -93,10 +93,10 @@ async fn leader(members: &[Member], not: Option<usize>) -> usize {
         }
         SimRuntime::sleep(Duration::from_millis(50)).await;
     }
-    panic!("nobody leads");
+    panic!("no leader was elected");
 }
 
-/// Somebody at this member asks for an entry; the question waits while the process stands still.
+/// Proposes an entry on a member. The proposal waits while the process is paused.
 fn ask(members: &[Member], at: usize, entry: &'static str) -> impl Future<Output = Result<Proposed, ProposeError>> {
     let group = members[at].group.clone();
     let asked = of(at as MemberId + 1, async move { group.propose(entry.as_bytes()).await });
@@ -108,7 +108,7 @@ fn has(member: &Member, entry: &str) -> bool {
     member.applied.lock().unwrap().iter().any(|applied| applied == entry.as_bytes())
 }
 
-async fn story() {
+async fn pause_scenario() {
     let history = Arc::default();
     let members = start(&history).await;
     let old = leader(&members, None).await;
@@ -116,7 +116,7 @@ async fn story() {
     ask(&members, old, "before").await.unwrap();
 
     stop(old as MemberId + 1, PAUSE);
-    // Asked of a process that stands still: it finds the question when it goes on.
+    // The paused process sees this proposal only when it resumes.
     let asked_meanwhile = ask(&members, old, "meanwhile");
     let new = leader(&members, Some(old)).await;
     let new_term = members[new].group.term();
@@ -125,11 +125,11 @@ async fn story() {
         ask(&members, new, "after").await.unwrap();
     }
     assert_eq!(members[old].group.term(), old_term, "its timers and messages waited");
-    assert!(members[old].group.is_leader(), "it was told nothing");
+    assert!(members[old].group.is_leader(), "the old leader has received no messages");
     assert!(!has(&members[old], "after"));
 
     SimRuntime::sleep(PAUSE).await;
-    // By now it has gone on for a while. What it was asked as a leader of the old term it never acknowledges in that term.
+    // The old leader has resumed. It must not acknowledge the pending proposal in its old term.
     match asked_meanwhile.await {
         Ok(proposed) => assert!(proposed.position.term >= new_term, "acknowledged under its old term: {proposed:?}"),
         Err(refused) => {
@@ -147,15 +147,15 @@ async fn story() {
 }
 
 #[test]
-fn a_leader_that_stood_still_for_a_minute_steps_down_and_acknowledges_nothing_of_its_old_term() {
+fn paused_leader_steps_down_without_stale_acknowledgement() {
     for seed in 1..=8 {
-        SimRuntime::with_seed(seed).block_on(story());
+        SimRuntime::with_seed(seed).block_on(pause_scenario());
     }
 }
 
-/// The pause itself: without it the same leader goes on leading, so that what is seen above comes from it.
+/// Control experiment: without the pause, the leader does not change.
 #[test]
-fn without_a_pause_the_leader_goes_on() {
+fn leader_is_stable_without_pause() {
     SimRuntime::with_seed(1).block_on(async {
         let history = Arc::default();
         let members = start(&history).await;

@@ -1,5 +1,5 @@
-//! openraft's simulated runtime with processes in it that can be stopped, as by SIGSTOP: their tasks are not run and their timers do not
-//! fire, while virtual time goes on for all others.
+//! Extends openraft's simulated runtime with processes that can be paused, as with SIGSTOP. A paused process runs no
+//! tasks or timers, while virtual time continues for the others.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,9 +14,9 @@ use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::{SimInstant, SimRuntime};
 
 thread_local! {
-    /// Whose task runs; what it spawns is of the same process. 0 is the outside.
+    /// Id of the currently running process, or 0 for the test itself. Spawned tasks inherit it.
     static RUNNING: Cell<MemberId> = const { Cell::new(0) };
-    /// Until when a process stands still.
+    /// Maps each paused process to the time at which it resumes.
     static STOPPED: RefCell<BTreeMap<MemberId, Duration>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -24,24 +24,24 @@ fn now() -> Duration {
     SimInstant::try_now().map_or(Duration::ZERO, SimInstant::elapsed_since_start)
 }
 
-/// Stops a process for so long.
+/// Pauses a process for `time`.
 pub fn stop(member: MemberId, time: Duration) {
     STOPPED.with_borrow_mut(|stopped| stopped.insert(member, now() + time));
 }
 
-/// How long a process still stands still.
+/// Returns the remaining pause time of a process.
 fn rest(member: MemberId) -> Duration {
     STOPPED.with_borrow(|stopped| stopped.get(&member).map_or(Duration::ZERO, |until| until.saturating_sub(now())))
 }
 
-/// Part of a process: only polled while that is not stopped.
+/// A future that runs in a simulated process. It is not polled while that process is paused.
 pub struct Of<F> {
     member: MemberId,
     wait: Option<Pin<Box<<SimRuntime as AsyncRuntime>::Sleep>>>,
     inner: Pin<Box<F>>,
 }
 
-/// Runs a future, and whatever it spawns, as part of a process.
+/// Runs a future in the simulated process of `member`. Any tasks that it spawns run in the same process.
 pub fn of<F: Future>(member: MemberId, inner: F) -> Of<F> {
     Of { member, wait: None, inner: Box::pin(inner) }
 }
@@ -66,7 +66,7 @@ impl<F: Future> Future for Of<F> {
     }
 }
 
-/// [`SimRuntime`], but that what it spawns belongs to the process that spawns it.
+/// A [`SimRuntime`] in which a spawned task inherits the simulated process of its parent.
 #[derive(Debug)]
 pub struct Stoppable;
 

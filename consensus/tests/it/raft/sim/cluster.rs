@@ -1,4 +1,4 @@
-//! Members with disks that outlive them.
+//! A simulated cluster whose disks survive member crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -17,18 +17,19 @@ use crate::raft::recorder::{History, Keeps, Recorder};
 
 pub const GROUP: GroupId = GroupId::global(0, 0);
 
-/// What a crash takes with it.
+/// The crash model and the durability mode.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Faults {
-    /// Unsynced writes, wherever the cut falls; the group waits for its fsyncs.
+    /// A crash loses a random suffix of the unsynced writes. The group waits for fsync.
     PowerCut,
-    /// Only the process; the group does not wait.
+    /// A crash kills only the process. The group does not wait for fsync.
     Kill,
-    /// Unsynced writes, although the group does not wait for its fsyncs: entries get lost, and the checks must say so.
+    /// A crash loses unsynced writes, and the group does not wait for fsync. This combination loses acknowledged
+    /// entries, and the invariant checks must detect that.
     PowerCutUnsynced,
 }
 
-/// A process: its groups, the one under test, and what its application has applied.
+/// A running process: its group set, the group under test and the applied entries.
 type Running = (GroupSet<SimRuntime>, Group<SimRuntime>, Arc<Mutex<Vec<Vec<u8>>>>);
 
 struct Member {
@@ -44,7 +45,7 @@ pub struct Cluster {
     pub all: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, Member>,
     pub history: Arc<Mutex<History>>,
-    /// Who led each term.
+    /// Maps each term to its leader.
     pub leaders: BTreeMap<u64, MemberId>,
     pub rng: ChaCha8Rng,
 }
@@ -87,7 +88,7 @@ impl Cluster {
             Faults::PowerCut => Durability::Synced,
             Faults::Kill | Faults::PowerCutUnsynced => Durability::Unsynced,
         };
-        // Small, so that members that were away need snapshots.
+        // Use a short retention, so that restarted members need snapshots.
         config.retention = Retention { snapshot_every: 20, keep: 4, purge_batch: 4 };
         let group = set.start(config, fixed_voters(self.all.clone()), Box::new(app)).await.unwrap();
         group.initialize(&self.all).await.unwrap();
@@ -95,7 +96,7 @@ impl Cluster {
         member.running = Some((set, group, applied));
     }
 
-    /// Returns how many written batches were lost; `None` if it was down already.
+    /// Crashes a member. Returns the number of lost batches, or `None` if it was already down.
     pub async fn crash(&mut self, me: MemberId) -> Option<usize> {
         let member = self.members.get_mut(&me).unwrap();
         let (set, ..) = member.running.take()?;
@@ -109,7 +110,7 @@ impl Cluster {
         Some(report.lost_batches)
     }
 
-    /// The process is told to stop, and the others hear of it.
+    /// Stops a member gracefully, with leadership transfer.
     pub async fn stop(&mut self, me: MemberId) {
         let Some((set, ..)) = self.members.get_mut(&me).unwrap().running.take() else { return };
         set.stop_all().await;
@@ -124,7 +125,7 @@ impl Cluster {
         self.members[&member].running.as_ref().map(|(.., applied)| applied.lock().unwrap().clone()).unwrap()
     }
 
-    /// At most one leader a term, over all members and all time.
+    /// Asserts that no term has ever had more than one leader.
     pub fn check_leaders(&mut self) {
         for member in &self.all {
             let Some((_, group, _)) = &self.members[member].running else { continue };
@@ -137,7 +138,7 @@ impl Cluster {
     }
 }
 
-/// The disk's own pace: syncs a little after somebody asks, until the disk crashes.
+/// Simulates disk latency: completes pending syncs after a random delay, until the disk crashes.
 async fn flusher(disk: MemDisk, store: Arc<dyn KvStore>, seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     while store.get(mesh30k_consensus::storage::Table::Misc, b"").is_ok() {

@@ -1,10 +1,11 @@
-//! Real openraft on its simulated runtime: seeded delay, loss, partitions, crashes that lose unsynced writes.
+//! Deterministic simulation of openraft. A seed controls delays, message loss, partitions and crashes. A crash can lose
+//! unsynced writes.
 //!
-//! `MESH30K_SIM_SEEDS` sets how many seeds each test runs (default 4), `MESH30K_SIM_FIRST_SEED` where they begin; a
-//! failing seed is named in the panic.
+//! `MESH30K_SIM_SEEDS` sets the number of seeds per test (default 4), and `MESH30K_SIM_FIRST_SEED` sets the first seed.
+//! The panic message includes the failing seed.
 
 pub(crate) mod cluster;
-#[allow(dead_code, reason = "shared with node/chain/tests/it/faults, which use more of it")]
+#[allow(dead_code, reason = "shared with node/chain/core/tests/it/faults, which use more of it")]
 pub(crate) mod net;
 mod scenario;
 
@@ -19,7 +20,7 @@ fn seeds() -> std::ops::Range<u64> {
     first..first + number("MESH30K_SIM_SEEDS", 4)
 }
 
-/// Runs every seed twice: same invariants, same trace.
+/// Runs every seed twice. Checks the invariants, and checks that both runs produce the same trace.
 fn explore(plan: impl Fn(u64) -> Plan) {
     let mut total = Outcome::default();
     for seed in seeds() {
@@ -30,7 +31,7 @@ fn explore(plan: impl Fn(u64) -> Plan) {
         eprintln!("seed {seed}: {first:?}");
         total.add(&first);
     }
-    // Seeds that never met a fault would prove nothing.
+    // Ensure that faults actually occurred.
     assert!(total.crashes > 0 && total.elections > seeds().count() as u64, "{total:?}");
 }
 
@@ -49,9 +50,10 @@ fn three_unsynced_members_survive_killed_processes() {
     explore(|_| Plan { members: 3, faults: Faults::Kill, keeps: Keeps::State { lag: 1 } });
 }
 
-/// The checks themselves: a group that acknowledges before its disk does is caught within a few power cuts.
+/// Tests the invariant checks themselves. The group is configured to acknowledge entries before fsync, and the checks
+/// must detect the resulting data loss within a few simulated power cuts.
 #[test]
-fn acknowledging_before_the_disk_does_is_noticed() {
+fn checks_detect_acknowledgement_before_fsync() {
     let plan = Plan { members: 3, faults: Faults::PowerCutUnsynced, keeps: Keeps::State { lag: 1 } };
     let caught = (1..20).any(|seed| std::panic::catch_unwind(|| run(seed, &plan)).is_err());
     assert!(caught, "no seed lost anything");

@@ -1,5 +1,5 @@
-//! The network of both simulations, of Raft here and of the whole chain in `node/chain/tests/it/faults`: seeded delay, loss, repetition,
-//! cuts and freezes.
+//! A simulated network with seeded delay, loss, duplication, partitions and paused nodes. It is shared by the Raft
+//! simulation and the chain simulation in `node/chain/core/tests/it/faults`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,21 +19,21 @@ use rand_chacha::ChaCha8Rng;
 
 type C = RaftConfig<SimRuntime>;
 
-/// Virtual time, ms.
+/// Returns the virtual time, in ms.
 pub fn now_ms() -> u64 {
     let at = SimInstant::try_now().map_or(Duration::ZERO, SimInstant::elapsed_since_start);
     u64::try_from(at.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How the network behaves.
+/// Network conditions: loss, duplication and delay.
 #[derive(Clone, Debug)]
-pub struct Weather {
+pub struct Conditions {
     pub loss_ppm: u32,
     pub repeat_ppm: u32,
     pub delay_us: Range<u64>,
 }
 
-impl Weather {
+impl Conditions {
     pub const FAIR: Self = Self { loss_ppm: 0, repeat_ppm: 0, delay_us: 100..2_000 };
 }
 
@@ -43,15 +43,16 @@ pub struct Net(Arc<Mutex<State>>);
 struct State {
     rng: ChaCha8Rng,
     up: BTreeMap<MemberId, (u64, GroupSet<SimRuntime>)>,
-    /// Directed pairs nothing passes between.
+    /// Directed links that drop all messages.
     cut: BTreeSet<(MemberId, MemberId)>,
-    /// Until when a node neither sends nor hears, ms: a stopped process whose peers' messages wait.
+    /// Maps each paused node to the time at which it resumes, in ms. Messages to and from a paused node are delayed
+    /// until then.
     frozen: BTreeMap<MemberId, u64>,
-    weather: Weather,
-    /// How long the way between two members takes in fair weather; nothing where it is not said.
+    conditions: Conditions,
+    /// Base one-way latency of each link. The default is zero.
     ways: BTreeMap<(MemberId, MemberId), Duration>,
     carried: u64,
-    /// What a liar's requests say to some: sender, receivers, bytes, other bytes of the same length.
+    /// Rules that modify a node's outgoing requests to selected peers, to simulate Byzantine behaviour.
     tampers: Vec<Tamper>,
 }
 
@@ -75,7 +76,7 @@ impl Net {
             up: BTreeMap::new(),
             cut: BTreeSet::new(),
             frozen: BTreeMap::new(),
-            weather: Weather::FAIR,
+            conditions: Conditions::FAIR,
             ways: BTreeMap::new(),
             carried: 0,
             tampers: Vec::new(),
@@ -94,16 +95,16 @@ impl Net {
         self.lock().up.remove(&member);
     }
 
-    pub fn set_weather(&self, weather: Weather) {
-        self.lock().weather = weather;
+    pub fn set_conditions(&self, conditions: Conditions) {
+        self.lock().conditions = conditions;
     }
 
-    /// A way takes so long in either direction, and what the weather adds.
-    pub fn set_way(&self, one: MemberId, other: MemberId, takes: Duration) {
+    /// Sets the base latency of a link in both directions. The random delay is added to it.
+    pub fn set_latency(&self, one: MemberId, other: MemberId, takes: Duration) {
         self.lock().ways.extend([((one, other), takes), ((other, one), takes)]);
     }
 
-    /// Nothing passes from the first to the second any more.
+    /// Drops all messages from `from` to `to`.
     pub fn cut(&self, from: MemberId, to: MemberId) {
         self.lock().cut.insert((from, to));
     }
@@ -122,7 +123,7 @@ impl Net {
         self.lock().frozen.get(&member).is_some_and(|until| *until > now_ms())
     }
 
-    /// From now on, requests of `from` to these say something else.
+    /// Replaces `bytes` with `instead` in all future requests from `from` to the members in `to`.
     pub fn tamper(&self, from: MemberId, to: Vec<MemberId>, bytes: Vec<u8>, instead: Vec<u8>) {
         assert_eq!(bytes.len(), instead.len());
         self.lock().tampers.push(Tamper { from, to, bytes, instead });
@@ -154,7 +155,7 @@ impl Net {
         let mut state = self.lock();
         state.carried += 1;
         let way = state.ways.get(&(from, to)).copied().unwrap_or_default();
-        let Weather { loss_ppm, repeat_ppm, delay_us } = state.weather.clone();
+        let Conditions { loss_ppm, repeat_ppm, delay_us } = state.conditions.clone();
         let mut delay = || way + Duration::from_micros(state.rng.random_range(delay_us.clone()));
         let (first, second) = (delay(), delay());
         let lost = state.rng.random_range(0..1_000_000) < loss_ppm;
@@ -162,7 +163,7 @@ impl Net {
         Trip { delay: first, lost, again: again.then_some(second) }
     }
 
-    /// Waits while either end is frozen; false if nothing passes.
+    /// Waits until neither the sender nor the receiver is paused. Returns `false` if the link is cut.
     async fn pass(&self, from: MemberId, to: MemberId) -> bool {
         loop {
             let (cut, wait) = {
@@ -184,7 +185,7 @@ impl Net {
         self.lock().up.get(&member).cloned()
     }
 
-    /// Carries a message of ours; `deliver` may be called twice.
+    /// Sends a non-Raft message. `deliver` is called twice if the network duplicates the message.
     pub fn send(&self, from: MemberId, to: MemberId, deliver: impl Fn() + Send + Sync + 'static) {
         let (trip, net) = (self.trip(from, to), self.clone());
         if trip.lost {
@@ -224,7 +225,7 @@ impl Transport for Port {
         let (there, back) = (net.trip(me, target), net.trip(target, me));
         Box::pin(async move {
             let (answered, answer) = C::oneshot();
-            // A task of its own: the request travels on even if the caller gives up.
+            // Spawn a task, so that the request is delivered even if the caller gives up.
             SimRuntime::spawn(async move {
                 SimRuntime::sleep(there.delay).await;
                 if there.lost || !net.pass(me, target).await {

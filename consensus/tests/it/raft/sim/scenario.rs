@@ -1,4 +1,4 @@
-//! One seeded life of a group, and what must hold in it.
+//! One seeded simulation run of a group, and its invariants.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -12,14 +12,14 @@ use openraft_rt_sim::SimRuntime;
 use rand::Rng;
 
 use super::cluster::{Cluster, Faults};
-use super::net::{Net, Weather};
+use super::net::{Conditions, Net};
 use crate::raft::recorder::Keeps;
 
-/// Rounds of a life, and the looks at who leads in each.
+/// Number of rounds per simulation run.
 const ROUNDS: u64 = 600;
-const LOOKS: u64 = 5;
-const LOOK: Duration = Duration::from_millis(10);
-/// Time to settle once everything is well again.
+const CHECKS_PER_ROUND: u64 = 5;
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// Number of rounds allowed for convergence after all faults are healed.
 const SETTLE_ROUNDS: u64 = 400;
 
 pub struct Plan {
@@ -28,7 +28,8 @@ pub struct Plan {
     pub keeps: Keeps,
 }
 
-/// What happened; equal for equal seeds, the hash covers every scheduling decision.
+/// Summary of a simulation run. The same seed always produces the same summary. The trace hash covers every scheduling
+/// decision.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
     pub acknowledged: u64,
@@ -49,7 +50,7 @@ impl Outcome {
     }
 }
 
-/// What the clients know.
+/// The outcomes of proposals, as observed by the clients.
 #[derive(Default)]
 struct Clients {
     acknowledged: Vec<(Vec<u8>, LogPosition)>,
@@ -73,7 +74,7 @@ async fn live(seed: u64, plan: &Plan) -> Outcome {
     let clients = Arc::new(Mutex::new(Clients::default()));
     let mut outcome = Outcome::default();
     for round in 0..ROUNDS {
-        misfortune(&mut cluster, &mut outcome).await;
+        inject_fault(&mut cluster, &mut outcome).await;
         for nth in 0..cluster.rng.random_range(0..3_u64) {
             let member = pick(&mut cluster);
             if let Some(group) = cluster.group(member) {
@@ -84,7 +85,7 @@ async fn live(seed: u64, plan: &Plan) -> Outcome {
         wait(&mut cluster).await;
     }
     settle(&mut cluster, &clients).await;
-    verdict(&mut cluster, &clients.lock().unwrap(), seed);
+    check_invariants(&mut cluster, &clients.lock().unwrap(), seed);
     let clients = clients.lock().unwrap();
     outcome.acknowledged = clients.acknowledged.len() as u64;
     outcome.uncertain = clients.uncertain;
@@ -94,8 +95,8 @@ async fn live(seed: u64, plan: &Plan) -> Outcome {
 }
 
 async fn wait(cluster: &mut Cluster) {
-    for _ in 0..LOOKS {
-        SimRuntime::sleep(LOOK).await;
+    for _ in 0..CHECKS_PER_ROUND {
+        SimRuntime::sleep(CHECK_INTERVAL).await;
         cluster.check_leaders();
     }
 }
@@ -105,7 +106,7 @@ fn pick(cluster: &mut Cluster) -> MemberId {
     cluster.all.iter().nth(nth).copied().unwrap()
 }
 
-async fn misfortune(cluster: &mut Cluster, outcome: &mut Outcome) {
+async fn inject_fault(cluster: &mut Cluster, outcome: &mut Outcome) {
     let member = pick(cluster);
     match cluster.rng.random_range(0..1000) {
         0..20 => {
@@ -114,7 +115,7 @@ async fn misfortune(cluster: &mut Cluster, outcome: &mut Outcome) {
                 outcome.lost_batches += lost as u64;
             }
         }
-        // All at once, as when the building loses power.
+        // Crash all members at once, as in a site-wide power loss.
         20..24 => {
             for member in cluster.all.clone() {
                 if let Some(lost) = cluster.crash(member).await {
@@ -131,8 +132,10 @@ async fn misfortune(cluster: &mut Cluster, outcome: &mut Outcome) {
             partition(&cluster.net, &side, &all, one_way);
         }
         315..400 => cluster.net.heal(),
-        400..408 => cluster.net.set_weather(Weather { loss_ppm: 100_000, delay_us: 100..40_000, ..Weather::FAIR }),
-        408..430 => cluster.net.set_weather(Weather::FAIR),
+        400..408 => {
+            cluster.net.set_conditions(Conditions { loss_ppm: 100_000, delay_us: 100..40_000, ..Conditions::FAIR })
+        }
+        408..430 => cluster.net.set_conditions(Conditions::FAIR),
         430..450 => {
             if let Some(group) = cluster.group(member).filter(Group::is_leader) {
                 let to = pick(cluster);
@@ -143,7 +146,7 @@ async fn misfortune(cluster: &mut Cluster, outcome: &mut Outcome) {
     }
 }
 
-/// Cuts `side` off from everybody else; one-way cuts happen too.
+/// Partitions `side` from the other members, optionally in one direction only.
 fn partition(net: &Net, side: &BTreeSet<MemberId>, all: &BTreeSet<MemberId>, one_way: bool) {
     for inside in side {
         for outside in all.difference(side) {
@@ -155,7 +158,7 @@ fn partition(net: &Net, side: &BTreeSet<MemberId>, all: &BTreeSet<MemberId>, one
     }
 }
 
-/// Tries one member for two seconds at most.
+/// Proposes an entry on one member, with a timeout of two seconds.
 async fn client(group: Group<SimRuntime>, entry: Vec<u8>, clients: Arc<Mutex<Clients>>) {
     let tried = SimRuntime::timeout(Duration::from_secs(2), group.propose(entry.clone())).await;
     let mut clients = clients.lock().unwrap();
@@ -167,10 +170,10 @@ async fn client(group: Group<SimRuntime>, entry: Vec<u8>, clients: Arc<Mutex<Cli
     }
 }
 
-/// Everything well again: a new entry is ordered, and everybody comes to have it.
+/// Heals all faults, then waits until a new entry is committed and applied on all members.
 async fn settle(cluster: &mut Cluster, clients: &Arc<Mutex<Clients>>) {
     cluster.net.heal();
-    cluster.net.set_weather(Weather::FAIR);
+    cluster.net.set_conditions(Conditions::FAIR);
     for member in cluster.all.clone() {
         cluster.restart(member).await;
     }
@@ -193,8 +196,9 @@ async fn settle(cluster: &mut Cluster, clients: &Arc<Mutex<Clients>>) {
     panic!("the group did not settle; ordered the last entry: {ordered}");
 }
 
-/// One history (checked as it was made), nothing acknowledged lost or moved, the same state everywhere.
-fn verdict(cluster: &mut Cluster, clients: &Clients, seed: u64) {
+/// Checks that no acknowledged entry was lost or moved, and that all members have the same state. The recorder has
+/// already checked for diverging histories.
+fn check_invariants(cluster: &mut Cluster, clients: &Clients, seed: u64) {
     let history = cluster.history.lock().unwrap();
     for (entry, at) in &clients.acknowledged {
         let found = history.seen.get(&at.index);

@@ -1,4 +1,4 @@
-//! What the clients remember between operations, from what they sent and what was answered.
+//! Simulated client state, built from submitted transactions and their outcomes.
 
 use crate::common::{agent_key, key, operator};
 use mesh30k_ledger::features::accounts::Declaration;
@@ -21,10 +21,10 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 
-/// Remembered of each sort of thing, at most; the oldest is forgotten.
+/// The maximum length of each list. The oldest entry is dropped first.
 const REMEMBERED: usize = 200;
 
-/// An agent whose key the clients hold.
+/// An agent whose secret key is known to the simulated clients.
 #[derive(Clone)]
 pub struct Agent {
     pub id: AgentId,
@@ -32,7 +32,7 @@ pub struct Agent {
     pub key: SecretKey,
 }
 
-/// An escrow as its opener remembers it.
+/// An escrow, as known to its opener.
 #[derive(Clone)]
 pub struct Task {
     pub id: TxId,
@@ -42,26 +42,26 @@ pub struct Task {
     pub parts: u32,
 }
 
-/// An auction as its opener announces it.
+/// The public terms of an auction.
 #[derive(Clone)]
-pub struct Lot {
+pub struct AuctionModel {
     pub id: TxId,
     pub commit_until: TimeMs,
     pub reveal_until: TimeMs,
     pub max_price: u64,
 }
 
-/// A bid as its bidder remembers it.
+/// A sealed bid, as known to its bidder.
 #[derive(Clone)]
 pub struct Bid {
-    pub lot: Lot,
+    pub lot: AuctionModel,
     pub who: SecretKey,
     pub price: u64,
     pub carbon_ug: u64,
     pub salt: Hash,
 }
 
-/// An offer as its seller remembers it.
+/// A listing, as known to its seller.
 #[derive(Clone)]
 pub struct Offer {
     pub id: TxId,
@@ -70,7 +70,7 @@ pub struct Offer {
     pub content: Hash,
 }
 
-/// Everybody who sends.
+/// The combined state of all simulated senders.
 pub struct Client {
     pub people: Vec<SecretKey>,
     pub of_account: BTreeMap<AccountId, usize>,
@@ -89,33 +89,33 @@ pub struct Client {
     pub contents: Vec<Hash>,
     pub bought: Vec<(Hash, AccountId)>,
     pub contributions: Vec<Hash>,
-    /// What accounts said of themselves and nobody attested yet.
+    /// Declarations that are waiting for attestation.
     pub declarations: Vec<(AccountId, Declaration)>,
     pub claims: Vec<(TxId, u32, AccountId)>,
-    /// Disputed claims with those of their panels who have not ruled.
+    /// Disputed claims, with the panel members that have not ruled yet.
     pub disputes: Vec<(TxId, u32, Vec<AccountId>)>,
-    pub auctions: Vec<Lot>,
+    pub auctions: Vec<AuctionModel>,
     pub bids: Vec<Bid>,
-    /// Orders that nodes won, with their tasks.
+    /// Auctions won by nodes, as (winning bid, task) pairs.
     pub won: Vec<(Bid, Task)>,
-    /// Who has quota.
+    /// Accounts that have quota.
     pub holders: Vec<AccountId>,
-    /// Offers of quota with their owners.
+    /// Quota offers and their owners.
     pub offers: Vec<(TxId, AccountId)>,
-    /// Tasks of disaster response with their openers.
+    /// Disaster-response tasks and their openers.
     pub disasters: Vec<(TxId, AccountId)>,
-    /// The same of luxury and proof-of-work.
+    /// Luxury and proof-of-work tasks and their openers.
     pub luxuries: Vec<(TxId, AccountId)>,
-    /// Contents with their owners.
+    /// Content items and their owners.
     pub owned: Vec<(Hash, AccountId)>,
     pub listings: Vec<Offer>,
-    /// Orders with their buyers.
+    /// Orders and their buyers.
     pub orders: Vec<(TxId, AccountId)>,
-    /// Contents that are the modules of tasks.
+    /// Content items that are used as task modules.
     pub modules: Vec<Hash>,
-    /// Orders of content with buyer and seller.
+    /// Content orders as (order, buyer, seller).
     pub deliveries: Vec<(TxId, AccountId, AccountId)>,
-    /// Who signs for whom, where that is not the first key.
+    /// Maps each account to its current key policy, if it has rotated its keys.
     pub policies: BTreeMap<AccountId, KeyPolicy>,
     pub now: TimeMs,
 }
@@ -161,7 +161,7 @@ impl Client {
         }
     }
 
-    pub fn anybody(&self, rng: &mut ChaCha8Rng) -> SecretKey {
+    pub fn random_sender(&self, rng: &mut ChaCha8Rng) -> SecretKey {
         match rng.random_range(0..20) {
             0 => key(rng.random_range(1..=4)),
             1 => operator(),
@@ -174,12 +174,12 @@ impl Client {
         self.of_account.get(id).map(|n| self.people[*n].clone())
     }
 
-    /// The node's key signs as host; the nodes of the genesis have the keys 1 to 4.
+    /// Returns the host key of a node. The genesis nodes have keys 1 to 4.
     pub fn host_key(&self, node: NodeId) -> SecretKey {
         key(node.0 as u8)
     }
 
-    /// What clients learn from the answer.
+    /// Updates the client state from the outcome of a transaction.
     pub fn sent(&mut self, tx: &Transaction, id: TxId, outcome: &Outcome) {
         let Outcome::Executed { effect, .. } = outcome else { return };
         self.traded(tx, id, effect);
@@ -228,7 +228,7 @@ impl Client {
             (Operation::OpenAuction(op), _) => self.auction_opened(id, tx.account, op),
             (_, Effect::Scheduled(done)) => remember(&mut self.schedules, (done.schedule, tx.account)),
             (_, Effect::Unscheduled(done)) => self.schedules.retain(|(known, _)| *known != done.schedule),
-            (Operation::Bond(op), _) => remember(&mut self.bonded, (tx.account, op.duty)),
+            (Operation::Bond(op), _) => remember(&mut self.bonded, (tx.account, op.role)),
             (_, Effect::ContentRegistered(ContentRegistered { content, .. })) => remember(&mut self.contents, *content),
             (_, Effect::UseBought(UseBought { content, .. })) => remember(&mut self.bought, (*content, tx.account)),
             (_, Effect::ContributionClaimed(ContributionClaimed { evidence, .. })) => {
@@ -274,7 +274,7 @@ impl Client {
         }
     }
 
-    /// What accounts said of themselves, and what came of it.
+    /// Tracks pending declarations and removes them once they are attested.
     pub fn said(&mut self, effect: &Effect) {
         match effect {
             Effect::Declared(Declared { account, what, in_force: false }) => {
@@ -300,7 +300,7 @@ pub fn remember<T>(list: &mut Vec<T>, item: T) {
     list.push(item);
 }
 
-/// One of those there are.
+/// Returns a random element, or `None` if the list is empty.
 pub fn one<T: Clone>(list: &[T], rng: &mut ChaCha8Rng) -> Option<T> {
     if list.is_empty() { None } else { Some(list[rng.random_range(0..list.len())].clone()) }
 }

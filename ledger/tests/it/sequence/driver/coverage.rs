@@ -1,4 +1,4 @@
-//! What a history reached: every kind of operation, every way each can come out that matters, and everything that falls due.
+//! Coverage of a run: every operation kind, each of its relevant outcomes, and every due event.
 
 use mesh30k_ledger::features::emission::Contribution;
 use mesh30k_ledger::features::governance::ProposalStatus;
@@ -12,15 +12,15 @@ use mesh30k_ledger::outcome::DueEvent;
 use mesh30k_ledger::types::Uftns;
 use std::collections::BTreeMap;
 
-/// After so many steps a history has reached everything, whatever its seed.
+/// A run of this many steps must reach full coverage with any seed.
 pub const COMPLETE_AFTER: u64 = 25_000;
 
-/// How often each was reached.
+/// Maps each coverage label to its hit count.
 #[derive(Default)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
-    pub fn carried_out(&mut self, effect: &Effect) {
+    pub fn on_executed(&mut self, effect: &Effect) {
         self.count(of_effect(effect));
     }
 
@@ -28,7 +28,7 @@ impl Coverage {
         self.count(of_event(event));
     }
 
-    /// What orders that auctions filled came to.
+    /// Records the outcome of an auctioned task.
     pub fn learned(&mut self, label: &'static str) {
         self.count(label);
     }
@@ -38,9 +38,9 @@ impl Coverage {
         *self.0.entry(label).or_default() += 1;
     }
 
-    /// What was never reached.
+    /// Returns the required labels that were never reached.
     pub fn missing(&self) -> Vec<&'static str> {
-        ALL.iter().copied().filter(|label| !SELDOM.contains(label) && !self.0.contains_key(label)).collect()
+        ALL.iter().copied().filter(|label| !RARE_LABELS.contains(label) && !self.0.contains_key(label)).collect()
     }
 
     pub fn figures(&self) -> impl Iterator<Item = (&'static str, u64)> {
@@ -48,7 +48,8 @@ impl Coverage {
     }
 }
 
-/// Everything there is to reach. A new kind of effect or event does not compile before it is named below.
+/// All coverage labels. The matches below are exhaustive, so a new effect or event does not compile until it has a
+/// label.
 const ALL: &[&str] = &[
     "payment",
     "escrow opened",
@@ -144,9 +145,12 @@ const ALL: &[&str] = &[
     "order never served, excused",
 ];
 
-/// What the draw does not reach reliably yet: hosts' and agents' keys are only ever rotated by strangers, too few vote, and few auctions'
-/// orders are claimed, disputed and paid all the same (`tests/calibration.rs` has one).
-const SELDOM: &[&str] = &[
+/// Labels that the generator does not reach reliably yet. There are three causes:
+///
+/// - Only unauthorised accounts try to rotate host and agent keys.
+/// - Too few accounts vote.
+/// - Auctioned tasks are rarely disputed and then paid. `ledger/tests/it/calibration.rs` covers that case.
+const RARE_LABELS: &[&str] = &[
     "host key rotated",
     "agent key rotated",
     "due: proposal queued",
@@ -200,7 +204,7 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::AccountKeysRotated(_) => "account keys rotated",
         Effect::HostKeyRotated(_) => "host key rotated",
         Effect::AgentKeyRotated(_) => "agent key rotated",
-        Effect::Anchored(_) => "anchored",
+        Effect::SectorAttested(_) => "anchored",
         Effect::PurposeFalse(_) => "purpose found false",
         Effect::QuotaOffered(_) => "quota offered",
         Effect::QuotaTaken(QuotaTaken { until: None, .. }) => "quota bought",
@@ -229,9 +233,9 @@ const fn of_effect(effect: &Effect) -> &'static str {
 const fn of_event(event: &DueEvent) -> &'static str {
     match event {
         DueEvent::Proposal { status, .. } => match status {
-            // A proposal passes these two at once; it never falls due in them.
+            // A due event never reports `Active` or `Succeeded`. They are listed only to make the match exhaustive.
             ProposalStatus::Active | ProposalStatus::Succeeded | ProposalStatus::Queued => "due: proposal queued",
-            // The changes that are proposed here are all within their bounds: none fails.
+            // All generated parameter changes are within bounds, so none fails.
             ProposalStatus::Executed | ProposalStatus::Failed => "due: proposal executed",
             ProposalStatus::Defeated => "due: proposal defeated",
             ProposalStatus::Vetoed => "due: proposal vetoed",
@@ -253,7 +257,7 @@ const fn of_event(event: &DueEvent) -> &'static str {
         DueEvent::ListingEnded { .. } => "due: listing ended",
         DueEvent::EmissionPaid { kind: Contribution::Hosting, .. } => "due: host paid",
         DueEvent::EmissionPaid { .. } => "due: seat paid",
-        // Nothing may: it is in no list.
+        // This must never happen, so the label is deliberately missing from `ALL`.
         DueEvent::Failed { .. } => "due: failed",
     }
 }

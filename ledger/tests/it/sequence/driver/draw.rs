@@ -1,4 +1,4 @@
-//! Operations at random: most could pass, some cannot.
+//! Random operation generator. Most operations are valid and some are not.
 
 use super::Draft;
 use super::client::{Agent, Client, Task, one};
@@ -14,7 +14,7 @@ use mesh30k_ledger::types::{AccountId, Capabilities, Hash, NodeId, Scope, Sector
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-/// Agents the clients register in all.
+/// The maximum number of agents that the clients register.
 const AGENTS_MAX: u16 = 400;
 
 impl Client {
@@ -71,7 +71,7 @@ impl Client {
                 210..219 => self.order(rng),
                 219..226 => self.deliver(rng),
                 226..230 => self.rate_order(rng),
-                // Freezes last seconds: nobody would thaw one in time by a single chance in so many.
+                // Freezes last only seconds, so pick `thaw` often enough to hit an active freeze.
                 230..236 => self.thaw(rng),
                 236..240 => self.dispute(rng),
                 240..246 => self.rule(rng),
@@ -93,18 +93,18 @@ impl Client {
         if rng.random_ratio(1, 50) {
             return AccountId(rng.random());
         }
-        id_of(&self.anybody(rng))
+        id_of(&self.random_sender(rng))
     }
 
     fn pay(&self, rng: &mut ChaCha8Rng) -> Draft {
         let op = Transfer { to: self.receiver(rng), amount: amount(rng), memo: String::new() };
-        Draft { from: self.anybody(rng), op: Operation::Transfer(op) }
+        Draft { from: self.random_sender(rng), op: Operation::Transfer(op) }
     }
 
     fn pay_many(&self, rng: &mut ChaCha8Rng) -> Draft {
         let count = rng.random_range(0..12);
         let transfers = (0..count).map(|_| TransferItem { to: self.receiver(rng), amount: small(rng) }).collect();
-        Draft { from: self.anybody(rng), op: Operation::BatchTransfer(BatchTransfer { transfers }) }
+        Draft { from: self.random_sender(rng), op: Operation::BatchTransfer(BatchTransfer { transfers }) }
     }
 
     fn open_escrow(&self, rng: &mut ChaCha8Rng) -> Draft {
@@ -119,23 +119,23 @@ impl Client {
             reserve_per_part: reserve(rng),
             release_deadline: self.now.plus_ms(rng.random_range(0..longest_ms)),
         };
-        let from = if rich { self.well_off(rng) } else { self.anybody(rng) };
+        let from = if rich { self.well_off(rng) } else { self.random_sender(rng) };
         Draft { from, op: Operation::EscrowOpen(op) }
     }
 
     fn cancel(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let task = one(&self.tasks, rng)?;
-        let from = if rng.random_ratio(1, 10) { self.anybody(rng) } else { self.owner(&task.opener)? };
+        let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.owner(&task.opener)? };
         Some(Draft { from, op: Operation::EscrowCancel(EscrowCancel { escrow: task.id }) })
     }
 
     fn release(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (escrow, opener, _, receipt) = self.receipt(rng)?;
-        let from = if rng.random_ratio(1, 20) { self.anybody(rng) } else { self.owner(&opener)? };
+        let from = if rng.random_ratio(1, 20) { self.random_sender(rng) } else { self.owner(&opener)? };
         Some(Draft { from, op: Operation::EscrowRelease(EscrowRelease { escrow, receipt }) })
     }
 
-    /// Of a part of a known task: its escrow, its opener, the node that worked.
+    /// Returns a receipt for a random part of a known task, with the escrow, the opener and the worker's node.
     pub fn receipt(&self, rng: &mut ChaCha8Rng) -> Option<(TxId, AccountId, NodeId, TaskReceipt)> {
         let (task, agent) = (one(&self.tasks, rng)?, one(&self.agents, rng)?);
         let energy = (rng.random_range(0..200_000), rng.random_range(0..500_001));
@@ -144,7 +144,7 @@ impl Client {
         Some((task.id, task.opener, agent.node, receipt))
     }
 
-    /// Energy in millijoules, and how much of it is renewable.
+    /// Returns a random task report with the given energy (mJ) and renewable share (ppm).
     pub fn report_of(
         &self,
         rng: &mut ChaCha8Rng,
@@ -187,15 +187,15 @@ impl Client {
     fn propose(&self, rng: &mut ChaCha8Rng) -> Draft {
         let change = ParameterChange { parameter: Parameter::HoldMarginMs, value: rng.random_range(0..60_001) };
         let op = Propose { title: "a change".into(), kind: ProposalKind::Parameter(vec![change]) };
-        Draft { from: self.anybody(rng), op: Operation::Propose(op) }
+        Draft { from: self.random_sender(rng), op: Operation::Propose(op) }
     }
 
     fn vote(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let proposal = one(&self.proposals, rng)?;
         let choice =
             [Choice::Yes, Choice::Yes, Choice::No, Choice::Abstain, Choice::NoWithVeto][rng.random_range(0..5)];
-        // The operator and the validators hold most of what votes.
-        let from = if rng.random_ratio(1, 2) { key(rng.random_range(1..=4)) } else { self.anybody(rng) };
+        // The operator and the validators hold most of the voting weight.
+        let from = if rng.random_ratio(1, 2) { key(rng.random_range(1..=4)) } else { self.random_sender(rng) };
         Some(Draft { from, op: Operation::Vote(Vote { proposal, choice }) })
     }
 
@@ -204,7 +204,7 @@ impl Client {
             if rng.random_ratio(1, 4) { Scope::Global } else { Scope::Sector(SectorId(rng.random_range(0..3))) };
         let until = self.now.plus_ms(rng.random_range(0..3_000));
         let op = Operation::Freeze(Freeze { scope, reason: "drill".into(), until });
-        Some(Draft { from: if rng.random_ratio(1, 9) { self.anybody(rng) } else { operator() }, op })
+        Some(Draft { from: if rng.random_ratio(1, 9) { self.random_sender(rng) } else { operator() }, op })
     }
 
     fn thaw(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
@@ -213,7 +213,7 @@ impl Client {
     }
 }
 
-/// Mostly what people have; now and then nothing, everything or more.
+/// Returns an amount that is usually affordable, but sometimes zero, large or `u64::MAX`.
 pub fn amount(rng: &mut ChaCha8Rng) -> Uftns {
     Uftns(match rng.random_range(0..20) {
         0 => 0,
@@ -223,7 +223,7 @@ pub fn amount(rng: &mut ChaCha8Rng) -> Uftns {
     })
 }
 
-/// Mostly enough for what a part of a small price may be charged.
+/// Returns a reserve that usually covers the charges of a cheap part.
 pub fn reserve(rng: &mut ChaCha8Rng) -> Uftns {
     if rng.random_ratio(1, 10) { small(rng) } else { Uftns(rng.random_range(9_000..20_000)) }
 }

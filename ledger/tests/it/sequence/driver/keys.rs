@@ -1,12 +1,13 @@
-//! Operations at random, continued: anchors and new keys. Who an account belongs to is known by its first key; what signs for it changes.
+//! Random sector attestations and key rotations. The client identifies an account by its first key, even after a
+//! rotation.
 
 use super::Draft;
 use super::client::{Client, one};
 use crate::common::{agent_key, id_of, key};
-use mesh30k_ledger::features::topology::AnchorHeads;
+use mesh30k_ledger::features::topology::SectorDigests;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
-use mesh30k_ledger::operation::{Anchor, Operation, RotateKey};
+use mesh30k_ledger::operation::{AttestSector, Operation, RotateKey};
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, PERIOD_MS, SectorId};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
@@ -18,13 +19,15 @@ impl Client {
                 let agent = one(&self.agents, rng)?;
                 let key_ = if rng.random_ratio(1, 4) { agent_key(1).public() } else { fresh(rng).public() };
                 let op = RotateKey::Agent { agent: agent.id, key: key_ };
-                // Its present key is kept by the clients, who go on to sign receipts: only strangers try.
+                // The simulated clients do not track new agent keys. Send the rotation from an unauthorised account, so
+                // that it is rejected.
                 let stranger = self.people[rng.random_range(0..self.people.len())].clone();
                 Some(Draft { from: stranger, op: Operation::RotateKey(op) })
             }
             1 => {
-                // To the key it has, or of a node that is not there: the hosts' keys sign receipts.
-                let from = if rng.random() { key(rng.random_range(1..=4)) } else { self.anybody(rng) };
+                // The simulated clients do not track new host keys, so the rotation must be rejected. It either names
+                // the current key or comes from an account without a node.
+                let from = if rng.random() { key(rng.random_range(1..=4)) } else { self.random_sender(rng) };
                 let host = RotateKey::Host(from.public());
                 Some(Draft { from, op: Operation::RotateKey(host) })
             }
@@ -39,15 +42,15 @@ impl Client {
 
     pub fn anchor(&self, rng: &mut ChaCha8Rng) -> Draft {
         let root = Hash::of(&[rng.random_range(0..2)]);
-        let heads = AnchorHeads { registry_root: root, conflicts_head: root };
+        let heads = SectorDigests { registry_root: root, conflicts_head: root };
         let period = self.now.0 / PERIOD_MS - rng.random_range(0..3);
-        // Seldom is anybody away, and nobody for a month: who leaves takes quota along.
+        // Report nodes as absent only rarely. A node that is absent for a month is removed together with its quota.
         let away = (1..=4).map(NodeId).filter(|_| rng.random_ratio(1, 5)).collect();
-        let op = Anchor { sector: SectorId(rng.random_range(0..2)), period, heads, away };
-        Draft { from: key(rng.random_range(1..=4)), op: Operation::Anchor(op) }
+        let op = AttestSector { sector: SectorId(rng.random_range(0..2)), period, heads, away };
+        Draft { from: key(rng.random_range(1..=4)), op: Operation::AttestSector(op) }
     }
 
-    /// The keys that sign for an account now, as many as it takes, in order.
+    /// Returns just enough of the account's current keys to meet its threshold, in order.
     pub fn signing_keys(&self, from: &SecretKey) -> Vec<PublicKey> {
         match self.policies.get(&id_of(from)) {
             Some(policy) => policy.keys.iter().copied().take(usize::from(policy.threshold)).collect(),

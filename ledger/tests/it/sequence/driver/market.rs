@@ -1,7 +1,7 @@
-//! Operations at random, continued: claims, disputes, auctions, purposes, emergencies.
+//! Random operations for claims, disputes, auctions, purposes and emergencies.
 
 use super::Draft;
-use super::client::{Bid, Client, Lot, Task, one, remember};
+use super::client::{AuctionModel, Bid, Client, Task, one, remember};
 use super::draw::{reserve, small};
 use crate::common::{key, region};
 use mesh30k_ledger::features::content::{ContentParent, ContentShare};
@@ -18,19 +18,19 @@ use rand_chacha::ChaCha8Rng;
 impl Client {
     pub fn claim(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (escrow, _, node, receipt) = self.receipt(rng)?;
-        let from = if rng.random_ratio(1, 20) { self.anybody(rng) } else { key(node.0 as u8) };
+        let from = if rng.random_ratio(1, 20) { self.random_sender(rng) } else { key(node.0 as u8) };
         Some(Draft { from, op: Operation::ClaimPart(ClaimPart { escrow, receipt }) })
     }
 
     pub fn dispute(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (escrow, part, opener) = one(&self.claims, rng)?;
-        let from = if rng.random_ratio(1, 10) { self.anybody(rng) } else { self.owner(&opener)? };
+        let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.owner(&opener)? };
         Some(Draft { from, op: Operation::DisputeClaim(DisputeClaim { escrow, part }) })
     }
 
     pub fn rule(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (escrow, part, panel) = one(&self.disputes, rng)?;
-        // Reviewers see the same work: mostly they say the same of it.
+        // Reviewers judge the same work, so they usually agree.
         let good = escrow.0[0] & 1 == 0;
         let op = RuleClaim { escrow, part, pay: if rng.random_ratio(1, 6) { !good } else { good } };
         let drawn = one(&panel, rng).filter(|_| rng.random_ratio(9, 10)).and_then(|id| self.signer(&id));
@@ -50,15 +50,15 @@ impl Client {
             reveal_until,
             release_deadline: reveal_until.plus_ms(rng.random_range(900..80_000)),
         };
-        Draft { from: self.anybody(rng), op: Operation::OpenAuction(op) }
+        Draft { from: self.random_sender(rng), op: Operation::OpenAuction(op) }
     }
 
     pub fn seal(&mut self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let now = self.now;
         let open: Vec<_> = self.auctions.iter().filter(|lot| now < lot.commit_until).cloned().collect();
         let lot = one(&open, rng)?;
-        let who = if rng.random_ratio(4, 5) { key(rng.random_range(1..=4)) } else { self.anybody(rng) };
-        // Some too dear to be fit.
+        let who = if rng.random_ratio(4, 5) { key(rng.random_range(1..=4)) } else { self.random_sender(rng) };
+        // Some bids exceed the maximum price.
         let (price, carbon_ug) = (rng.random_range(0..=lot.max_price + lot.max_price / 8), rng.random_range(0..50_000));
         let bid = Bid { lot, who: who.clone(), price, carbon_ug, salt: Hash(rng.random()) };
         let id = crate::common::id_of(&who);
@@ -80,7 +80,7 @@ impl Client {
 
     pub fn auction_opened(&mut self, id: TxId, opener: AccountId, op: &OpenAuction) {
         let (commit_until, reveal_until, max_price) = (op.commit_until, op.reveal_until, op.max_price.0);
-        remember(&mut self.auctions, Lot { id, commit_until, reveal_until, max_price });
+        remember(&mut self.auctions, AuctionModel { id, commit_until, reveal_until, max_price });
         remember(&mut self.tasks, Task { id, opener, task: op.task, module: op.module, parts: 1 });
     }
 
@@ -94,13 +94,14 @@ impl Client {
         }
     }
 
-    /// The winner's work, about as foreseen mostly: paid by the opener, or claimed.
+    /// Simulates an auction winner running its task. The footprint often matches the prediction. Either the opener
+    /// releases the payment or the worker claims it.
     pub fn serve(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (bid, task) = one(&self.won, rng)?;
         let node = NodeId((1..=4_u64).find(|n| key(*n as u8).public() == bid.who.public())?);
         let of_node: Vec<_> = self.agents.iter().filter(|agent| agent.node == node).cloned().collect();
         let agent = one(&of_node, rng)?;
-        // 9.47 mJ emit a microgram at this intensity.
+        // At this intensity, 9.47 mJ emit 1 ug.
         let foreseen = bid.carbon_ug * 947 / 100;
         let energy_mj = if rng.random_ratio(1, 2) { foreseen } else { rng.random_range(0..200_000) };
         let (report, key) = (self.report_of(rng, &task, &agent, (energy_mj, 0)), self.host_key(node));
@@ -113,10 +114,10 @@ impl Client {
     }
 
     pub fn publish(&self, rng: &mut ChaCha8Rng) -> Draft {
-        let from = self.anybody(rng);
+        let from = self.random_sender(rng);
         let own = rng.random_range(400_000..=1_000_000);
         let share = |key: &SecretKey, ppm| ContentShare { owner: crate::common::id_of(key), ppm };
-        let owners = vec![share(&from, own), share(&self.anybody(rng), 1_000_000 - own)];
+        let owners = vec![share(&from, own), share(&self.random_sender(rng), 1_000_000 - own)];
         let mut parents: Vec<ContentParent> = Vec::new();
         for _ in 0..rng.random_range(0..4) {
             let content = one(&self.contents, rng).unwrap_or(Hash::ZERO);
@@ -132,16 +133,16 @@ impl Client {
         Draft { from, op: Operation::RegisterContent(op) }
     }
 
-    /// Of content that works in tasks, mostly.
+    /// Collects royalties, usually for content that is used as a task module.
     pub fn collect(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let content =
             one(&self.modules, rng).filter(|_| rng.random_ratio(9, 10)).or_else(|| one(&self.contents, rng))?;
-        Some(Draft { from: self.anybody(rng), op: Operation::CollectRoyalties(CollectRoyalties { content }) })
+        Some(Draft { from: self.random_sender(rng), op: Operation::CollectRoyalties(CollectRoyalties { content }) })
     }
 
     pub fn buy(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let op = BuyUse { content: one(&self.contents, rng)?, max_price: Uftns(rng.random_range(0..60_000)) };
-        Some(Draft { from: self.anybody(rng), op: Operation::BuyUse(op) })
+        Some(Draft { from: self.random_sender(rng), op: Operation::BuyUse(op) })
     }
 
     pub fn rate(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
@@ -158,7 +159,7 @@ impl Client {
     }
 
     pub fn reclassify(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        // Of the latest mostly, and mostly with one mind.
+        // Pick a recent task, and make the reviewers usually agree.
         let latest = self.declared.len().saturating_sub(8);
         let escrow = one(&self.declared[latest..], rng)?;
         let good = Purpose::ALL[usize::from(escrow.0[0]) % 9];

@@ -1,15 +1,16 @@
-//! Sends random operations, checks what must hold after each, and lets the auditor follow.
+//! Model-based test driver: submits random operations, checks the invariants after each block, and compares the ledger
+//! with the auditor.
 
 mod audit;
+mod bonds_and_carbon;
 mod client;
-mod copies;
 mod coverage;
 mod draw;
 mod keys;
-mod later;
 mod market;
 mod orders;
 mod quotas;
+mod round_trips;
 
 use crate::common::{FOREVER, id_of, key};
 use audit::Auditor;
@@ -38,12 +39,12 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 
-/// Accounts of people; validators and the operator come on top.
+/// The number of user accounts, excluding validators and the operator.
 pub const PEOPLE: usize = 1_000;
-/// Most accounts are worth little, so that running dry is ordinary.
+/// One in this many accounts is rich. The rest hold little, so insufficient funds are common.
 const RICH_EVERY: usize = 10;
 
-/// Says yes: signatures of transactions have tests of their own, and a million of them would take minutes.
+/// Accepts every signature. Signatures have their own tests, and verifying a million would take minutes.
 struct Trusting;
 
 impl SignatureOracle for Trusting {
@@ -55,7 +56,7 @@ impl SignatureOracle for Trusting {
     }
 }
 
-/// A chain, its clients, and their auditor.
+/// A ledger with its simulated clients and auditor.
 pub struct Driver {
     state: MemoryState,
     context: ChainContext,
@@ -69,7 +70,7 @@ pub struct Driver {
     journal: Option<String>,
 }
 
-/// An operation and who sends it.
+/// An operation and its sender.
 pub struct Draft {
     pub from: SecretKey,
     pub op: Operation,
@@ -81,7 +82,7 @@ pub fn person(n: usize) -> SecretKey {
 
 fn genesis() -> Genesis {
     let mut genesis = crate::common::genesis();
-    // Five minutes before midnight, so that short histories too see a day end.
+    // Start five minutes before midnight, so that even short runs cross a day boundary.
     genesis.time = genesis.time.plus_ms(57_300_000);
     for n in 0..PEOPLE {
         let balance = if n % RICH_EVERY == 0 { Uftns::ftns(300) } else { Uftns(200_000 + 7 * n as u64) };
@@ -92,7 +93,7 @@ fn genesis() -> Genesis {
             region: (n % 4 != 0).then(|| place.parse().unwrap()),
         });
     }
-    // Small enough that single transactions move the fee.
+    // Small enough that a single transaction moves the base fee.
     genesis.parameters.0.insert(Parameter::TargetBlockWeight, 100);
     genesis.parameters.0.insert(Parameter::BaseFeeMax, 3);
     for (parameter, value) in [
@@ -110,7 +111,7 @@ fn genesis() -> Genesis {
         (Parameter::QuotaPeriodMs, audit::QUOTA_PERIOD_MS),
         (Parameter::QuotaAgentUnits, audit::QUOTA_AGENT_UNITS),
         (Parameter::RetirementPeriodMs, audit::RETIREMENT_PERIOD_MS),
-        // A million steps are about six days: small enough that shares run out.
+        // A million steps cover about six days. This emission is small enough that the daily reward budgets run out.
         (Parameter::EmissionPerPeriod, 20_000_000),
     ] {
         genesis.parameters.0.insert(parameter, value);
@@ -138,12 +139,11 @@ impl Driver {
         }
     }
 
-    /// Goes so many steps; looks at every record, and at copies of the state that went
-    /// every way there is, each `full_every` steps and at the end. A run of [`COMPLETE_AFTER`] steps or more
-    /// must reach everything there is.
+    /// Runs `steps` steps. Every `full_every` steps, and at the end, checks all records and all state round trips. A
+    /// run of at least [`COMPLETE_AFTER`] steps must reach full coverage.
     ///
     /// # Panics
-    /// At the first step after which something does not hold.
+    /// Panics at the first step that fails a check.
     pub fn run(&mut self, steps: u64, full_every: u64, mut progress: impl FnMut(u64)) {
         for step in 1..=steps {
             self.step();
@@ -152,7 +152,7 @@ impl Driver {
                 let all: Vec<AccountId> = self.auditor.accounts().collect();
                 self.compare_standing(&all, step);
                 self.compare(all, step);
-                copies::check(&self.state, self.last.as_ref().unwrap());
+                round_trips::check(&self.state, self.last.as_ref().unwrap());
                 progress(step);
             }
         }
@@ -160,7 +160,8 @@ impl Driver {
         assert!(steps < COMPLETE_AFTER || missing.is_empty(), "never reached in {steps} steps: {missing:?}");
     }
 
-    /// One block: mostly of one operation, so that what must hold is checked after every single one.
+    /// Executes one block. Most blocks hold a single operation, so the invariants are checked after almost every
+    /// operation.
     fn step(&mut self) {
         let tip = query::tip(&self.state).unwrap();
         let after_ms =
@@ -171,7 +172,7 @@ impl Driver {
         for _ in 0..count {
             let draft = self.client.draw(&mut self.rng, now);
             let from = id_of(&draft.from);
-            // One transaction each and block: nonces need no bookkeeping.
+            // Allow one transaction per sender per block, so nonces need no tracking.
             if !senders.contains(&from) && query::account(&self.state, &from).unwrap().is_some() {
                 senders.push(from);
                 signed.push(self.sign(&draft));
@@ -195,7 +196,7 @@ impl Driver {
             self.auditor.sent(&signed.tx, *id, outcome.is_executed());
             self.client.sent(&signed.tx, *id, outcome);
             if let Outcome::Executed { effect, .. } = outcome {
-                self.coverage.carried_out(effect);
+                self.coverage.on_executed(effect);
             }
             let figures = self.figures.entry(signed.tx.op.name()).or_default();
             if outcome.is_executed() { figures.0 += 1 } else { figures.1 += 1 }
@@ -313,35 +314,35 @@ impl Driver {
         Block { header, transactions, proposer_signature: Signature([0; 64]) }
     }
 
-    /// Writes a journal from now on.
+    /// Starts recording an hledger journal.
     pub fn keep_journal(&mut self) {
         self.journal = Some(journal::opening(&self.state).unwrap());
     }
 
-    /// The journal so far.
+    /// Returns the journal recorded so far.
     pub fn journal(&self) -> &str {
         self.journal.as_deref().unwrap_or_default()
     }
 
-    /// What the ledger says of an account: free, staked.
+    /// Returns the account's free and staked balances from the ledger.
     #[allow(dead_code, reason = "for the test of the journal")]
     pub fn account(&self, id: &AccountId) -> (u64, u64) {
         let account = query::account(&self.state, id).unwrap().unwrap_or_default();
         (account.balance.0, account.stake.0)
     }
 
-    /// What the ledger says in sum.
+    /// Returns the ledger's totals.
     #[allow(dead_code, reason = "for the test with hledger")]
     pub fn totals(&self) -> Totals {
         query::totals(&self.state).unwrap()
     }
 
-    /// Kind, carried out, rejected.
+    /// Returns (operation kind, executed count, rejected count) for each kind.
     pub fn figures(&self) -> Vec<(&'static str, u64, u64)> {
         self.figures.iter().map(|(kind, (executed, rejected))| (*kind, *executed, *rejected)).collect()
     }
 
-    /// What came of it, and how often.
+    /// Returns the hit count of each coverage label.
     #[allow(dead_code, reason = "for the example")]
     pub fn reached(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.coverage.figures()
@@ -351,21 +352,22 @@ impl Driver {
         query::tip(&self.state).unwrap().state_root
     }
 
-    /// Gives somebody a uFTNS out of nothing in the auditor's books, to see that it is noticed.
+    /// Adds 1 uFTNS to every user in the auditor's model, to test that a mismatch is detected.
     #[allow(dead_code, reason = "for the test of the test")]
-    pub fn bend(&mut self) {
+    pub fn corrupt(&mut self) {
         for n in 0..PEOPLE {
             self.auditor.credit(id_of(&person(n)), 1);
         }
     }
 }
 
-/// What accounts are paid at the end of a block because it touched them.
+/// Returns whether the event is a lazy payment. The ledger makes lazy payments at the end of a block, to the accounts
+/// modified by that block.
 fn is_paid_on_touch(event: &&DueEvent) -> bool {
     matches!(event, DueEvent::DividendPaid { .. } | DueEvent::EmissionPaid { kind: Contribution::Hosting, .. })
 }
 
-/// The fee account of the only proposer.
+/// Returns the account of the only proposer, which receives the fees.
 pub fn proposer() -> AccountId {
     id_of(&key(1))
 }

@@ -1,4 +1,4 @@
-//! Operations at random, continued: listings and orders.
+//! Random operations for listings and orders.
 
 use super::Draft;
 use super::client::{Client, Offer, one, remember};
@@ -30,7 +30,8 @@ impl Client {
         }
     }
 
-    /// Hosts offer work, owners of content their content; some offer what is not theirs.
+    /// Creates a listing: hosts offer work and owners offer content. Some listings are deliberately invalid, because
+    /// the sender does not own the item.
     pub fn offer(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let host = key(rng.random_range(1..=4));
         let (from, kind, content) = match rng.random_range(0..4) {
@@ -42,7 +43,7 @@ impl Client {
             }
             of => {
                 let (content, owner) = one(&self.owned, rng)?;
-                let from = if rng.random_ratio(1, 10) { self.anybody(rng) } else { self.signer(&owner)? };
+                let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.signer(&owner)? };
                 (from, if of == 2 { ListingKind::Model } else { ListingKind::Data }, content)
             }
         };
@@ -51,7 +52,7 @@ impl Client {
     }
 
     fn seller(&self, rng: &mut ChaCha8Rng, offer: &Offer) -> Option<SecretKey> {
-        if rng.random_ratio(1, 10) { Some(self.anybody(rng)) } else { self.signer(&offer.seller) }
+        if rng.random_ratio(1, 10) { Some(self.random_sender(rng)) } else { self.signer(&offer.seller) }
     }
 
     pub fn change_offer(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
@@ -66,7 +67,8 @@ impl Client {
     }
 
     pub fn review_offer(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        // Of the latest, so that two reviewers meet at one; of one mind mostly: one in four is unsafe.
+        // Pick a recent listing, so that two reviewers review the same one. They usually agree, and one in four
+        // listings is unsafe.
         let latest = self.listings.len().saturating_sub(6);
         let listing = one(&self.listings[latest..], rng)?.id;
         let good = if listing.0[0] & 3 == 0 { Safety::Unsafe } else { Safety::Reviewed };
@@ -90,14 +92,14 @@ impl Client {
             work,
             release_deadline: self.now.plus_ms(rng.random_range(0..90_000)),
         };
-        let from = if rng.random_ratio(1, 3) { self.well_off(rng) } else { self.anybody(rng) };
+        let from = if rng.random_ratio(1, 3) { self.well_off(rng) } else { self.random_sender(rng) };
         Some(Draft { from, op: Operation::PlaceOrder(op) })
     }
 
-    /// Either side of an order of content moves it on.
+    /// Advances a content order: the seller claims delivery or the buyer accepts it.
     pub fn deliver(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (order, buyer, seller) = one(&self.deliveries, rng)?;
-        let stranger = rng.random_ratio(1, 20).then(|| self.anybody(rng));
+        let stranger = rng.random_ratio(1, 20).then(|| self.random_sender(rng));
         if rng.random_ratio(1, 2) {
             let from = stranger.or_else(|| self.signer(&seller))?;
             return Some(Draft { from, op: Operation::ClaimDelivery(ClaimDelivery { order }) });
@@ -108,7 +110,7 @@ impl Client {
 
     pub fn rate_order(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (order, buyer) = one(&self.orders, rng)?;
-        let from = if rng.random_ratio(1, 20) { self.anybody(rng) } else { self.signer(&buyer)? };
+        let from = if rng.random_ratio(1, 20) { self.random_sender(rng) } else { self.signer(&buyer)? };
         let op = RateOrder { order, stars: rng.random_range(0..7) };
         Some(Draft { from, op: Operation::RateOrder(op) })
     }

@@ -1,6 +1,6 @@
-//! From figures to places.
+//! Chart axes: map data values to drawing coordinates.
 
-/// One axis: a monotone scale laid over a stretch of the drawing.
+/// A monotonic scale mapped onto a range of drawing coordinates.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Axis {
     scale: fn(f64) -> f64,
@@ -11,28 +11,28 @@ pub(super) struct Axis {
 }
 
 impl Axis {
-    /// `low` lies at `from`, `high` at `to`.
+    /// Creates an axis that maps `low` to `from` and `high` to `to`.
     pub(super) fn new(scale: fn(f64) -> f64, (low, high): (f64, f64), (from, to): (f64, f64)) -> Self {
         Self { scale, low: scale(low), high: scale(high), from, to }
     }
 
-    /// Where a figure lies; outside ones lie at the edge.
-    pub(super) fn at(&self, figure: f64) -> f64 {
-        let part = ((self.scale)(figure) - self.low) / (self.high - self.low);
+    /// Returns the coordinate of a value, clamped to the ends of the axis.
+    pub(super) fn at(&self, value: f64) -> f64 {
+        let part = ((self.scale)(value) - self.low) / (self.high - self.low);
         self.from + part.clamp(0.0, 1.0) * (self.to - self.from)
     }
 }
 
-pub(super) fn linear(figure: f64) -> f64 {
-    figure
+pub(super) fn linear(value: f64) -> f64 {
+    value
 }
 
-/// Milliseconds: linear near zero, logarithmic from about one on, the same both ways.
+/// Symmetric log scale for milliseconds: linear near zero, logarithmic beyond about ±1.
 pub(super) fn around_zero(ms: f64) -> f64 {
     ms.signum() * ms.abs().ln_1p()
 }
 
-/// Probabilities: every nine as wide as the one before.
+/// Scale for probabilities on which 0.9, 0.99 and 0.999 are evenly spaced.
 pub(super) fn nines(p: f64) -> f64 {
     -(1.0 - p.min(0.999_999)).log10()
 }
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn axes_rise_keep_their_ends_and_bend_around_zero() {
+    fn axes_are_monotonic_clamped_and_logarithmic() {
         let axis = Axis::new(around_zero, (-250.0, 250.0), (0.0, 500.0));
         assert_eq!([-1e9, -250.0, 0.0, 250.0, 1e9].map(|ms| axis.at(ms).round()), [0.0, 0.0, 250.0, 500.0, 500.0]);
         let places: Vec<f64> = (-250..=250).map(|ms| axis.at(f64::from(ms))).collect();

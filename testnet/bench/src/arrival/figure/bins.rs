@@ -1,10 +1,10 @@
-//! A histogram's buckets as stretches of the axis, and their outline.
+//! Converts histogram buckets to bins on an axis and computes their outline.
 
-use mesh30k_core::delay::{ERROR_EDGES_US, ErrorHistogram};
+use mesh30k_arrival_core::delay::{ERROR_EDGES_US, ErrorHistogram};
 
 use super::axis::Axis;
 
-/// Slots that released between two instants, milliseconds after T.
+/// A histogram bin that counts agent releases. Its edges are in milliseconds after the target time T.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Bin {
     pub(super) from_ms: f64,
@@ -12,7 +12,7 @@ pub(super) struct Bin {
     pub(super) count: u64,
 }
 
-/// The buckets that end within `reach_ms` of T, the earliest first, none left out.
+/// Returns all buckets that end within `reach_ms` of T, including empty ones, earliest first.
 pub(super) fn bins(errors: &ErrorHistogram, reach_ms: f64) -> Vec<Bin> {
     let mut bins = Vec::new();
     let mut low_us = 0;
@@ -29,18 +29,19 @@ pub(super) fn bins(errors: &ErrorHistogram, reach_ms: f64) -> Vec<Bin> {
     bins
 }
 
-/// Share of the whole per unit of the drawing's width: so the area of an outline is the share itself.
+/// Returns a bin's density: its fraction of all enrolled agents, divided by its drawn width. The drawn area is then
+/// proportional to the fraction.
 fn density(bin: &Bin, enrolled: u64, axis: &Axis) -> f64 {
     let width = (axis.at(bin.to_ms) - axis.at(bin.from_ms)).max(1e-9);
     bin.count as f64 / enrolled.max(1) as f64 / width
 }
 
-/// The highest density.
+/// Returns the highest density of any bin.
 pub(super) fn peak(bins: &[Bin], enrolled: u64, axis: &Axis) -> f64 {
     bins.iter().map(|bin| density(bin, enrolled, axis)).fold(0.0, f64::max)
 }
 
-/// The outline over `ground`, as high as `height` where the density is `top`.
+/// Returns the histogram's outline above the baseline `ground`. A bin with density `top` has height `height`.
 pub(super) fn outline(
     bins: &[Bin],
     enrolled: u64,
@@ -67,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_area_is_the_share_and_nobody_is_lost() {
+    fn outline_area_equals_fraction_of_slots() {
         let mut errors = ErrorHistogram::new();
         (-9_000..9_000).step_by(10).for_each(|us| errors.record(us));
         errors.record(200_000);

@@ -1,4 +1,5 @@
-//! The picture: who released when, on one scale, with denominators and the command that made it.
+//! SVG chart of release times for all strategies on a common scale, with sample sizes and the command that reproduces
+//! it.
 
 mod axis;
 mod bins;
@@ -17,28 +18,28 @@ use super::report::{ArrivalReport, Row};
 const WIDTH: f64 = 1_000.0;
 const SIDE_X: f64 = 792.0;
 const SIDE_WIDTH: f64 = 172.0;
-/// From the last row down to the small print: ticks and what they mean.
+/// Space for ticks and the axis label between the last row and the footnote.
 const FOOT: f64 = 66.0;
 const LINE: f64 = 17.0;
 const MARGIN: f64 = 18.0;
-/// Longest line of the small print in characters.
+/// Maximum length of a footnote line, in characters.
 const COLUMNS: usize = 130;
 
-/// The figure of one scenario as SVG text.
+/// Renders the chart of one scenario as SVG.
 #[must_use]
 pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     let rows: Vec<&Row> = report.rows.iter().filter(|row| row.scenario == scenario).collect();
     let least: f64 = if rows.len() < 4 { 530.0 } else { 0.0 };
-    let print = small_print(report, &rows);
+    let print = footnote(report, &rows);
     let height = ridges::ground(rows.len()).max(least) + FOOT + LINE * (print.len() - 1) as f64 + MARGIN;
-    let title = format!("{} agents, one instant T", grouped(u64::from(report.agents)));
-    let description = format!("Histogram of release errors by strategy in the scenario {scenario}.");
+    let title = format!("{} agents, one target time T", grouped(u64::from(report.agents)));
+    let description = format!("Histogram of release errors by strategy in the {scenario} scenario.");
     let mut svg = Svg::new(WIDTH, height, style::STYLE, &title, &description);
     svg.rect("page", (0.5, 0.5), (WIDTH - 1.0, height - 1.0), 10.0);
     svg.text("ink bold", (36.0, 44.0), 24.0, Anchor::Start, &title);
     let what = format!(
-        "By true time, simulated ({}): {}.",
-        if scenario == Scenario::Replayed { "measured last hops" } else { "modelled paths" },
+        "Simulated, measured in true time ({}): {}.",
+        if scenario == Scenario::Replayed { "replayed last-hop delays" } else { "modelled network delays" },
         means(scenario)
     );
     svg.text("soft", (36.0, 66.0), 13.0, Anchor::Start, &what);
@@ -56,11 +57,11 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     svg.finish()
 }
 
-fn small_print(report: &ArrivalReport, rows: &[&Row]) -> Vec<String> {
+fn footnote(report: &ArrivalReport, rows: &[&Row]) -> Vec<String> {
     let enrolled = rows.iter().map(|row| row.enrolled()).max().unwrap_or(0);
     let mut lines = vec![format!(
-        "{} agents × {} waves, {} ({}): {} slots a strategy, the same waves for each. Everybody enrolled counts; the \
-         dead and the silent are misses.",
+        "{} agents × {} events, {} ({}): {} samples per strategy, same events for each. Enrolled agents that \
+         are dead or never release count as misses.",
         grouped(u64::from(report.agents)),
         report.waves,
         runs(report.seeds.len()),
@@ -87,14 +88,14 @@ const fn means(scenario: Scenario) -> &'static str {
         Scenario::Mixed | Scenario::Replayed => {
             "loss, congestion, cold starts, pauses, dead agents, stalled leads, clock steps"
         }
-        Scenario::Liars => "a tenth of the leads are off by 200 ms",
-        Scenario::Slowdown => "half of the agents become 1.5 times slower at once",
-        Scenario::CoordinatorKilled => "a coordinator dies 150 ms before each T",
-        Scenario::LeadStalled => "a twentieth of the leads stall for two seconds before each T",
+        Scenario::Liars => "10 % of cluster leads report a time that is off by 200 ms",
+        Scenario::Slowdown => "half of the agents suddenly become 1.5 times slower",
+        Scenario::CoordinatorKilled => "a coordinator crashes 150 ms before each T",
+        Scenario::LeadStalled => "5 % of cluster leads stall for two seconds before each T",
     }
 }
 
-/// A whole number with its thousands set apart.
+/// Formats an integer with thousands separators.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

@@ -1,4 +1,4 @@
-//! Every strategy within a quarter of a second of T, one above the other, on one scale.
+//! Ridgeline plot: one histogram per strategy within ±250 ms of T, on a common scale.
 
 use super::axis::{Axis, around_zero};
 use super::bins::{bins, outline, peak};
@@ -13,16 +13,16 @@ const LEFT: f64 = 36.0;
 const RIGHT: f64 = 600.0;
 const FIGURES: f64 = 618.0;
 const TOP: f64 = 104.0;
-/// Of which the highest outline may take so much.
+/// Height of a row. The tallest outline in a row has height `PEAK`.
 const ROW: f64 = 106.0;
 const PEAK: f64 = 96.0;
 
-/// Where the last of so many rows ends.
+/// Returns the y coordinate of the bottom of the last row.
 pub(super) fn ground(rows: usize) -> f64 {
     TOP + ROW * rows as f64
 }
 
-/// Draws the rows; returns where they end.
+/// Draws the rows and returns the y coordinate of their bottom edge.
 pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
     let axis = Axis::new(around_zero, (-REACH_MS, REACH_MS), (LEFT, RIGHT));
     let ground = ground(rows.len());
@@ -42,7 +42,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
         let share = format!("{} %", percent(row.median.within_10ms));
         svg.text(&format!("{} bold", row.strategy), (FIGURES, base - 46.0), 25.0, Anchor::Start, &share);
         svg.text("soft", (FIGURES, base - 28.0), 12.0, Anchor::Start, "within ±10 ms of T");
-        let outside = format!("silent or beyond: {:.2} %", outside.max(0.0) * 100.0);
+        let outside = format!("absent or off scale: {:.2} %", outside.max(0.0) * 100.0);
         svg.text("soft", (FIGURES, base - 12.0), 11.0, Anchor::Start, &outside);
     }
     svg.line("zero", (axis.at(0.0), TOP - 4.0), (axis.at(0.0), ground));
@@ -53,7 +53,7 @@ pub(super) fn draw(svg: &mut Svg, rows: &[&Row]) -> f64 {
         let label = if ms > 0 { format!("+{ms}") } else { format!("{ms}").replace('-', "−") };
         svg.text("soft", (x, ground + 19.0), 12.0, Anchor::Middle, &label);
     }
-    let what = "released so many ms after T (linear near T, logarithmic beyond ±1 ms; areas are shares)";
+    let what = "release time in ms after T (linear near T, logarithmic beyond ±1 ms; area = fraction)";
     svg.text("soft", (f64::midpoint(LEFT, RIGHT), ground + 37.0), 12.0, Anchor::Middle, what);
     ground
 }

@@ -1,4 +1,4 @@
-//! Looks, in light and dark; renderers that know no media queries get the light ones.
+//! Light and dark chart styles. Renderers without media queries use the light style.
 
 use mesh30k_sim::StrategyKind;
 
@@ -37,12 +37,12 @@ pub(super) const STYLE: &str = "\
 }
 ";
 
-/// How a strategy is called in a picture, and what it does.
+/// Returns a strategy's chart label and a short description.
 pub(super) const fn words(kind: StrategyKind) -> (&'static str, &'static str) {
     match kind {
-        StrategyKind::FirstDraft => ("First draft", "round trip / 2 + class constant, thrown"),
+        StrategyKind::FirstDraft => ("First draft", "sent at T - RTT / 2 - class constant"),
         StrategyKind::LearnedThrow => ("Learned throw", "sent at T minus the learned median"),
         StrategyKind::Hold => ("Hold", "prepared early, released by the clock"),
-        StrategyKind::HoldHedge => ("Hold + standby", "and a standby for whoever is late"),
+        StrategyKind::HoldHedge => ("Hold + standby", "plus a standby for each late agent"),
     }
 }

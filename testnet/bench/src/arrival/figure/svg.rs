@@ -1,14 +1,14 @@
-//! Writes SVG: shapes carry classes, the style sheet their looks.
+//! A minimal SVG writer. Shapes have CSS classes, and a style sheet sets their appearance.
 
 use std::fmt::Write as _;
 
-/// A drawing that is being written.
+/// An SVG document under construction.
 #[derive(Debug)]
 pub(super) struct Svg {
     text: String,
 }
 
-/// Where a text is pinned.
+/// Horizontal alignment of text (`text-anchor`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Anchor {
     Start,
@@ -45,7 +45,7 @@ impl Svg {
         self.line_of(&format!("<circle class=\"{class}\" cx=\"{x}\" cy=\"{y}\" r=\"{radius}\"/>"));
     }
 
-    /// A line through these points; `closed` makes it an area.
+    /// Draws a line through `points`, or a polygon if `closed` is set.
     pub(super) fn path(&mut self, class: &str, points: &[(f64, f64)], closed: bool) {
         let mut d = String::new();
         for (index, (x, y)) in points.iter().enumerate() {
@@ -79,7 +79,7 @@ impl Svg {
     }
 }
 
-/// A tenth of a pixel is enough; whole numbers have no point.
+/// Formats a coordinate to a tenth of a pixel, without a trailing `.0`.
 fn short(number: f64) -> String {
     let rounded = (number * 10.0).round() / 10.0 + 0.0;
     format!("{rounded}")

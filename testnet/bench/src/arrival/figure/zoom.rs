@@ -1,4 +1,4 @@
-//! The best strategy within ten milliseconds of T, on a linear scale.
+//! Detail panel: the best strategy within ±10 ms of T, on a linear scale.
 
 use super::axis::{Axis, linear};
 use super::bins::{bins, outline, peak};
@@ -26,11 +26,11 @@ pub(super) fn draw(svg: &mut Svg, row: &Row, (x, y): (f64, f64), (width, height)
         let label = if ms > 0 { format!("+{ms}") } else { format!("{ms}").replace('-', "−") };
         svg.text("soft", (at, ground + 19.0), 12.0, Anchor::Middle, &label);
     }
-    let figures = [("median", row.median.median_abs_us), ("95 % in", row.median.width95_us)];
-    for (index, (what, us)) in figures.into_iter().enumerate() {
+    let samples = [("median", row.median.median_abs_us), ("95 % in", row.median.width95_us)];
+    for (index, (what, us)) in samples.into_iter().enumerate() {
         let line = y + 20.0 + 38.0 * index as f64;
-        let figure = us.map_or_else(|| "-".to_owned(), millis);
+        let value = us.map_or_else(|| "-".to_owned(), millis);
         svg.text("soft", (x + 7.0, line), 11.0, Anchor::Start, what);
-        svg.text("ink bold", (x + 7.0, line + 16.0), 13.0, Anchor::Start, &figure);
+        svg.text("ink bold", (x + 7.0, line + 16.0), 13.0, Anchor::Start, &value);
     }
 }

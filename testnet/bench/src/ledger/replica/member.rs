@@ -1,4 +1,5 @@
-//! One member as a process: a group on RocksDB over the mesh's lanes, and as much of etcd's JSON gateway as the client speaks.
+//! One member process of the replicated log. It runs a Raft group on RocksDB and uses the mesh's transport. It serves
+//! the subset of etcd's JSON gateway that the benchmark needs.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,43 +19,43 @@ use mesh30k_consensus::storage::{RocksMemory, RocksStore, abort_on_fatal};
 use mesh30k_ledger::features::topology::{NodeRecord, Service, TopologyChanges};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Region};
-use mesh30k_p2p::{Config, Control, Multiaddr, Standing, Standings, keypair_from_seed, spawn};
+use mesh30k_p2p::{Config, Control, Multiaddr, PeerClass, PeerClassifier, keypair_from_seed, spawn};
 use mesh30k_runtime::raft::ProcessGroups;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::{Roster, SharedRoster, peer_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::door::{Door, PutError};
+use super::put_queue::{PutError, PutQueue};
 use super::values::{Put, Values};
 
-/// What a validator of the bench has, too.
+/// RocksDB memory settings, equal to those of the benchmark's validators.
 const MEMORY: RocksMemory = RocksMemory { block_cache_bytes: 64 << 20, memtable_bytes: 64 << 20 };
 
-/// Where a member is reached.
+/// The network addresses of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct MemberAddrs {
     pub client: SocketAddr,
-    /// By the other members.
+    /// Address for traffic from the other members.
     pub peer: SocketAddr,
 }
 
-/// What one member is told.
+/// Configuration of one member process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
-    /// Its number, from 1.
+pub struct MemberConfig {
+    /// The member's number, starting at 1.
     pub number: u8,
-    /// Where it keeps its data.
+    /// The member's data directory.
     pub folder: PathBuf,
-    /// All members, in order.
-    pub places: Vec<Place>,
+    /// Addresses of all members, in order.
+    pub places: Vec<MemberAddrs>,
 }
 
-/// What serves the clients.
+/// State of the HTTP handlers.
 #[derive(Clone)]
 struct Gateway {
     group: Group<RaftRuntime>,
-    door: Door,
+    put_queue: PutQueue,
     number: u8,
 }
 
@@ -64,17 +65,18 @@ struct PutBody {
     value: String,
 }
 
-/// Is a member until it is killed.
+/// Runs a member until the process is killed.
 ///
 /// # Errors
-/// Its folder or its addresses can't be used.
-pub fn run(part: &Part) -> Result<()> {
-    // As the nodes of a local network: one worker, since they share the machine.
+/// Fails if the data directory cannot be opened or an address cannot be bound.
+pub fn run(part: &MemberConfig) -> Result<()> {
+    // Use one worker thread, like the nodes of a local testnet, because all members share this machine.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
-        let place = part.places.get(usize::from(part.number) - 1).context("a member without a place")?;
+        let place =
+            part.places.get(usize::from(part.number) - 1).context("no address is configured for this member")?;
         let group = join(part, network(part, place)?).await?;
-        let gateway = Gateway { door: Door::open(group.clone()), group, number: part.number };
+        let gateway = Gateway { put_queue: PutQueue::open(group.clone()), group, number: part.number };
         let routes = Router::new().route("/v3/kv/put", post(put)).route("/v3/maintenance/status", post(status));
         let listener = tokio::net::TcpListener::bind(place.client).await?;
         Ok(axum::serve(listener, routes.with_state(gateway)).await?)
@@ -85,23 +87,23 @@ const fn seed(number: u8) -> [u8; 32] {
     [number; 32]
 }
 
-fn network(part: &Part, place: &Place) -> Result<Control> {
+fn network(part: &MemberConfig, place: &MemberAddrs) -> Result<Control> {
     let mut config = Config::new("bench-log", keypair_from_seed(seed(part.number))?, u64::from(part.number));
-    config.standings = Standings::new(|_| Standing::Member);
+    config.classifier = PeerClassifier::new(|_| PeerClass::Member);
     config.listen = vec![multiaddr(&place.peer)?];
     config.wanted_peers = 0;
     let (control, mut events) = spawn(config)?;
-    // Events of no interest must not pile up.
+    // Drain unused events so that they do not accumulate.
     tokio::spawn(async move { while events.recv().await.is_some() {} });
     Ok(control)
 }
 
-/// Opens the data and joins the group of all members.
-async fn join(part: &Part, control: Control) -> Result<Group<RaftRuntime>> {
+/// Opens the store and starts the Raft group with all members as voters.
+async fn join(part: &MemberConfig, control: Control) -> Result<Group<RaftRuntime>> {
     let store = RocksStore::open_with(&part.folder, MEMORY, abort_on_fatal())?;
     let nodes: Vec<NodeRecord> = (1..).zip(&part.places).map(record).collect::<Result<_>>()?;
     for (number, node) in (1..).zip(&nodes).filter(|(number, _)| *number != part.number) {
-        let peer = peer_of(&node.transport_key).with_context(|| format!("member {number} has no identity"))?;
+        let peer = peer_of(&node.transport_key).with_context(|| format!("member {number} has no valid peer id"))?;
         control.reserve(peer, node.addresses.iter().filter_map(|address| address.parse().ok()).collect())?;
     }
     let members: BTreeSet<u64> = nodes.iter().map(|node| node.id.0).collect();
@@ -115,8 +117,8 @@ async fn join(part: &Part, control: Control) -> Result<Group<RaftRuntime>> {
     Ok(group)
 }
 
-/// What a ledger would know of a member.
-fn record((number, place): (u8, &Place)) -> Result<NodeRecord> {
+/// Builds a member's node record. In a real mesh, this record comes from the ledger.
+fn record((number, place): (u8, &MemberAddrs)) -> Result<NodeRecord> {
     let key = SecretKey::from_seed(seed(number)).public();
     Ok(NodeRecord {
         id: NodeId(u64::from(number)),
@@ -141,7 +143,7 @@ fn multiaddr(at: &SocketAddr) -> Result<Multiaddr> {
 async fn put(State(gateway): State<Gateway>, Json(body): Json<PutBody>) -> Result<Json<Value>, StatusCode> {
     let read = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| StatusCode::BAD_REQUEST);
     let put = Put { key: read(&body.key)?, value: read(&body.value)? };
-    let revision = gateway.door.put(put).await.map_err(|error| match error {
+    let revision = gateway.put_queue.put(put).await.map_err(|error| match error {
         PutError::NotLeader => StatusCode::MISDIRECTED_REQUEST,
         PutError::Uncertain => StatusCode::SERVICE_UNAVAILABLE,
     })?;
@@ -149,7 +151,7 @@ async fn put(State(gateway): State<Gateway>, Json(body): Json<PutBody>) -> Resul
 }
 
 async fn status(State(gateway): State<Gateway>) -> Json<Value> {
-    // Who was elected takes writes only once a majority has its first entry on disk.
+    // A new leader accepts writes only after a majority has its first entry on disk.
     let is_only_elected = gateway.group.is_leader() && !gateway.group.is_ready_leader();
     let leader = gateway.group.leader().filter(|_| !is_only_elected).unwrap_or(0);
     Json(json!({ "header": { "member_id": gateway.number.to_string() }, "leader": leader.to_string() }))

@@ -1,8 +1,10 @@
-//! Our replicated log by itself: the Raft groups, the storage and the lanes that nodes use, and in place of the ledger the least that
-//! a client can write to, values under keys. What signatures, execution and certificates cost is what the ledger takes longer.
+//! Our replicated log without the ledger.
+//!
+//! It uses the same Raft groups, storage and lanes as a node, with a minimal key-value store as its state machine. The
+//! difference from the ledger's results is the cost of signatures, execution and certificates.
 
-mod door;
 mod member;
+mod put_queue;
 mod values;
 
-pub use member::{Part, Place, run};
+pub use member::{MemberAddrs, MemberConfig, run};

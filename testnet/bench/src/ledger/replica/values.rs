@@ -1,4 +1,4 @@
-//! The application behind the log: the last value of each key.
+//! The key-value state machine behind the log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,28 +6,28 @@ use std::io;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::app::{AppSnapshot, Application, LogPosition, RestoreRefused};
 
-/// A value that is to stand under a key.
+/// A write of one value to one key.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Put {
     pub(super) key: Vec<u8>,
     pub(super) value: Vec<u8>,
 }
 
-/// Values in memory, as old as the group's last snapshot on disk; the log has the rest.
+/// In-memory key-value store. After a restart it is rebuilt from the last snapshot and the log.
 #[derive(Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Values {
     held: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// How many were put.
+    /// Total number of puts applied.
     revision: u64,
-    /// Term and index of the last entry.
+    /// Term and index of the last applied entry.
     applied: Option<(u64, u64)>,
 }
 
 impl Application for Values {
-    /// An entry is a list of [`Put`]s; the answer is the revision after them.
+    /// Applies a list of [`Put`]s and returns the resulting revision.
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {
         self.skip(position);
-        // Only members of the measurement propose, and they propose nothing else.
+        // Only benchmark members propose entries, and they always propose a list of puts.
         for Put { key, value } in Vec::<Put>::try_from_slice(entry).unwrap_or_default() {
             self.held.insert(key, value);
             self.revision += 1;
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_value_of_a_key_stands_and_a_snapshot_holds_all() {
+    fn last_write_wins_and_snapshot_restores_state() {
         let put = |key: &str, value: &str| Put { key: key.into(), value: value.into() };
         let entry = borsh::to_vec(&vec![put("a", "1"), put("b", "2"), put("a", "3")]).unwrap();
         let (mut values, at) = (Values::default(), LogPosition { term: 2, index: 7 });

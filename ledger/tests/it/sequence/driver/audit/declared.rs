@@ -1,20 +1,20 @@
-//! What accounts say of themselves, in the auditor's books.
+//! Auditor model of declared regions and renewable shares.
 
 use super::Auditor;
 use mesh30k_ledger::features::accounts::Declaration;
 use mesh30k_ledger::types::AccountId;
 
-/// The most that discounts take off an account's work in a day.
+/// The maximum regional discount per account per day, in uFTNS.
 pub const ALLOWANCE: u64 = 30_000;
 const DAY_MS: u64 = 86_400_000;
 
 impl Auditor {
-    pub(super) fn said_of_itself(&mut self, account: AccountId, what: Declaration) {
+    pub(super) fn on_declared(&mut self, account: AccountId, what: Declaration) {
         self.attested.insert((account, sort(&what)), 0);
         match what {
             Declaration::Region(region) => {
                 let book = self.books.entry(account).or_default();
-                // Wherever it was attested to be before, it is not said to be any more.
+                // A new declaration invalidates the previously attested region.
                 book.listed = false;
                 book.region = Some(region);
             }
@@ -25,8 +25,8 @@ impl Auditor {
         }
     }
 
-    pub(super) fn word_on(&mut self, account: AccountId, what: Declaration) {
-        let words = self.attested.get_mut(&(account, sort(&what))).expect("audit: nobody declared what was attested");
+    pub(super) fn on_attested(&mut self, account: AccountId, what: Declaration) {
+        let words = self.attested.get_mut(&(account, sort(&what))).expect("audit: an attestation has no declaration");
         *words += 1;
         assert!(*words <= 2, "audit: what was in force was attested again");
         if *words < 2 {
@@ -42,7 +42,7 @@ impl Auditor {
         }
     }
 
-    /// What may still be taken off for its region today.
+    /// Returns the regional discount that the account can still receive today.
     pub(super) fn allowance(&self, account: &AccountId) -> i128 {
         let today = self.now.0 / DAY_MS;
         let taken = self.discounted.get(account).filter(|(day, _)| *day == today).map_or(0, |(_, sum)| *sum);
@@ -63,7 +63,7 @@ fn sort(what: &Declaration) -> u8 {
     u8::from(matches!(what, Declaration::Region(_)))
 }
 
-/// Nodes of the genesis have the keys 1 to 4.
+/// Returns the index of the account's node. The genesis nodes have keys 1 to 4.
 fn node(account: &AccountId) -> usize {
     (0..4_u8).position(|n| crate::common::id_of(&crate::common::key(n + 1)) == *account).expect("audit: it has no node")
 }

@@ -1,12 +1,12 @@
-//! Dividends in the auditor's books: everybody's lowest points are followed one by one, and every quarter's shares are worked out at
-//! once when it ends, which the ledger never does.
+//! Auditor model of dividends. Unlike the ledger, it tracks every account's lowest balance and computes all shares at
+//! the end of each quarter.
 
 use super::Auditor;
 use mesh30k_ledger::outcome::DueEvent;
 use mesh30k_ledger::types::{AccountId, TimeMs};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// As in the driver's genesis.
+/// The length of a dividend quarter in the driver's genesis.
 pub const QUARTER_MS: u64 = 300_000;
 const QUARTERS_KEPT: u32 = 8;
 
@@ -17,7 +17,7 @@ struct Low {
     seasoned: i128,
 }
 
-/// A quarter that ended: what is left of it, and whom it owes how much.
+/// An ended quarter: its unpaid pool and the amount owed to each account.
 struct Owed {
     left: i128,
     to: BTreeMap<AccountId, i128>,
@@ -30,7 +30,7 @@ pub struct Dividends {
     ends: TimeMs,
     number: u32,
     owed: BTreeMap<u32, Owed>,
-    /// What everybody had before the block in which a quarter ended: free and staked, staked.
+    /// Maps each account to its (total, staked) balance just before the quarter's closing block.
     opening: BTreeMap<AccountId, (i128, i128)>,
     pub touched: BTreeSet<AccountId>,
 }
@@ -44,12 +44,12 @@ impl Auditor {
 
     pub(super) fn keep_opening(&mut self) {
         if self.now >= self.dividends.ends {
-            let held = |(id, book): (&AccountId, &super::Book)| (*id, (book.free + book.staked, book.staked));
+            let held = |(id, book): (&AccountId, &super::AccountModel)| (*id, (book.free + book.staked, book.staked));
             self.dividends.opening = self.books.iter().map(held).collect();
         }
     }
 
-    /// A quarter ends, or its rest lapses.
+    /// Handles the end of a quarter, or the expiry of its unpaid dividends.
     pub(super) fn quarter(&mut self, event: &DueEvent) {
         match event {
             DueEvent::QuarterEnded { quarter, .. } => {
@@ -90,12 +90,12 @@ impl Auditor {
         self.dividends.ends = self.dividends.ends.plus_ms(QUARTER_MS);
     }
 
-    /// What ended quarters owe everybody together, with what rounding leaves.
+    /// Returns the total unpaid dividends of ended quarters, including rounding remainders.
     pub(super) fn unpaid_dividends(&self) -> i128 {
         self.dividends.owed.values().map(|owed| owed.left).sum()
     }
 
-    /// What ended quarters owe an account.
+    /// Returns the dividends owed to an account.
     pub fn owed(&self, id: &AccountId) -> i128 {
         self.dividends.owed.values().filter_map(|owed| owed.to.get(id)).sum()
     }
@@ -111,7 +111,7 @@ impl Auditor {
         self.credit(id, amount);
     }
 
-    /// What an account has at the end of a block may be its least of the quarter.
+    /// Updates the quarter's minimum balance for each account modified by this block.
     pub(super) fn note_lows(&mut self) {
         for id in std::mem::take(&mut self.dividends.touched) {
             let book = &self.books[&id];

@@ -1,5 +1,5 @@
-//! What the ledger pays by itself, in the auditor's books: it sees midnight pass in the times of blocks, and knows of each day who was
-//! paid for what work.
+//! Auditor model of automatic emission rewards. It detects day boundaries from block times and tracks each host's paid
+//! work per day.
 
 use super::{Auditor, EMISSION};
 use mesh30k_ledger::types::{AccountId, TimeMs};
@@ -7,29 +7,31 @@ use std::collections::BTreeMap;
 
 const DAY_MS: i128 = 86_400_000;
 
-/// Work of one day.
+/// The paid work of one day.
 #[derive(Default)]
 struct Day {
-    /// By host: premiums less what a wholly renewable host would have taken off.
+    /// Maps each host to its reward weight: the premiums on its work minus the maximum green discount.
     lost: BTreeMap<AccountId, i128>,
-    /// Of all that ever worked, paid since or not.
+    /// The sum of `lost` over all hosts, including those already paid.
     all_lost: i128,
-    /// Premiums of all of it.
+    /// The total premiums of the day.
     premiums: i128,
-    /// What the access fund had of tasks when the day ended, beyond the mark that earlier days left.
+    /// Growth of the access fund's net income (`in_fund`) above its high-water mark (`mark`), at the end of the day.
     grown: i128,
 }
 
 #[derive(Default)]
 pub struct Days {
-    /// Of the last block.
+    /// The time of the latest block.
     last: TimeMs,
-    /// The first block of the day.
+    /// The time of the day's first block.
     since: TimeMs,
     works: BTreeMap<i128, Day>,
-    /// Premiums less discounts; what is taken beyond them was there before.
+    /// The access fund's net income: premiums minus discounts, never below zero. Discounts beyond that are paid from
+    /// the fund's initial balance.
     in_fund: i128,
-    /// The most of it at the end of a day; a ninetieth of what is gone since is forgotten each day.
+    /// High-water mark of `in_fund`, sampled at the end of each day. It decays towards `in_fund` by 1/90 of the gap per
+    /// day.
     mark: i128,
 }
 
@@ -42,8 +44,8 @@ impl Auditor {
         (self.days.last, self.days.since) = (start, start);
     }
 
-    /// The four validators are paid with the first block of a day: each a 21st of the tenth of the emission, for the part of the day that
-    /// blocks were made in.
+    /// Pays the four validators in the first block of a day. Each gets 1/21 of the validator budget, which is 10 % of
+    /// the emission. The pay is prorated by the chain's uptime during the day.
     pub(super) fn day_passes(&mut self) {
         let (last, since) = (self.days.last, self.days.since);
         self.days.last = self.now;
@@ -86,7 +88,7 @@ impl Auditor {
         self.days.in_fund = (self.days.in_fund + premium - discount).max(0);
     }
 
-    /// What days that are over owe a host.
+    /// Returns the hosting reward owed to a host for completed days.
     pub fn owed_for_work(&self, host: &AccountId) -> i128 {
         let over = self.days.works.range(..day(self.now));
         let owed = over.map(|(number, day)| {

@@ -1,6 +1,6 @@
-//! Claims and auctions in the auditor's books.
+//! Auditor model of claims and auctions.
 
-use super::{Auditor, Claim, EMISSION, Earned, Locked, Lot, Work, standing};
+use super::{AuctionModel, Auditor, Claim, EMISSION, Earned, Locked, Work, standing};
 use mesh30k_ledger::features::emission::Contribution;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::operation::Operation;
@@ -44,7 +44,7 @@ impl Auditor {
                 self.debit(tx.account, max + reserve);
                 let (opener, listed) = (tx.account, self.books[&tx.account].listed);
                 let (bids, work_ms) = (BTreeMap::new(), op.release_deadline.0 - op.reveal_until.0);
-                self.lots.insert(id, Lot { opener, max, reserve, listed, bids, work_ms });
+                self.lots.insert(id, AuctionModel { opener, max, reserve, listed, bids, work_ms });
             }
             Operation::SealBid(op) => {
                 self.debit(tx.account, BID_BOND);
@@ -58,7 +58,7 @@ impl Auditor {
             }
             Operation::ClaimContribution(op) => {
                 let seen = [Contribution::Hosting, Contribution::Validating];
-                assert!(!seen.contains(&op.kind), "audit: a claim on what the ledger pays by itself");
+                assert!(!seen.contains(&op.kind), "audit: a claim on a payment that the ledger makes automatically");
                 let (account, amount) = (tx.account, i128::from(op.amount.0));
                 self.earned.insert(op.evidence, Earned { account, kind: op.kind, amount, attested: 0 });
             }
@@ -73,7 +73,7 @@ impl Auditor {
             | Operation::DeclareHardware(_)
             | Operation::ChangeAddresses(_)
             | Operation::RotateKey(_)
-            | Operation::Anchor(_)
+            | Operation::AttestSector(_)
             | Operation::SignalVersion(_)
             | Operation::SignalEmergency(_) => {}
             Operation::DeclarePurpose(op) => self.declared(tx.account, op.escrow, op.purpose),
@@ -89,13 +89,14 @@ impl Auditor {
         self.earned_by_content(content, price, buyer);
     }
 
-    /// By one use or download.
+    /// Distributes the revenue of one use or download.
     pub(super) fn earned_by_content(&mut self, content: Hash, earned: i128, by: AccountId) {
         let own = self.contents[&content].owners.iter().any(|share| share.owner == by);
         self.earned_up(content, earned, (1, i128::from(!own)), Some(by));
     }
 
-    /// Level by level, sixteen contents at most: royalties up, the rest to the owners, what no share takes to the treasury.
+    /// Distributes revenue breadth-first over at most 16 content items: royalties go to parents, the rest to the
+    /// owners, and rounding remainders to the treasury.
     pub(super) fn earned_up(
         &mut self,
         content: Hash,
@@ -131,7 +132,8 @@ impl Auditor {
         }
     }
 
-    /// The second word pays: within the kind's share of the day's emission, and the cap.
+    /// Pays a contribution on its second attestation, limited by the kind's share of the daily emission and by the
+    /// supply cap.
     fn attested(&mut self, evidence: Hash) {
         let earned = self.earned.get_mut(&evidence).expect("audit: an unknown contribution was attested");
         earned.attested += 1;
@@ -157,7 +159,7 @@ impl Auditor {
         self.credit(account, paid);
     }
 
-    /// The bond of a dispute goes to the worker, and so does the part unless it was paid or its escrow is gone.
+    /// Gives the dispute bond to the worker, and pays the part unless it is already paid or its escrow is closed.
     pub(super) fn claim_stands(&mut self, escrow: TxId, part: u32) {
         let claim = self.claims.get_mut(&(escrow, part)).expect("audit: an unknown claim was paid");
         let (worker, work, bond) = (claim.worker, claim.work.clone(), std::mem::take(&mut claim.bond));

@@ -1,5 +1,7 @@
-//! The auditor: knows the genesis, what was sent, and whether it was taken or refused; from that alone it predicts every balance and
-//! pool. It calls nothing of the ledger: the rules stand here a second time, in other words.
+//! The auditor: an independent model of the ledger.
+//!
+//! It predicts every balance and pool from the genesis, the submitted transactions and whether each was executed or
+//! rejected. It calls no ledger code and reimplements the rules in a different form.
 
 mod declared;
 mod dividends;
@@ -35,27 +37,27 @@ use mesh30k_ledger::types::{AccountId, Hash, ProposalId, Region, TimeMs, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DEPOSIT: i128 = 1_000_000;
-/// What a day brings for contributions of all kinds.
+/// The daily emission for all kinds of contribution.
 const EMISSION: i128 = 20_000_000;
 const TARGET_WEIGHT: i128 = 100;
 const RATE_MIN: i128 = 1_000_000;
 const RATE_MAX: i128 = 3_000_000;
 const UNBONDING_MS: u64 = 30_000;
-/// How long an offence locks out.
+/// The jail term for an offence.
 pub const JAIL_MS: u64 = 10_000;
 
 #[derive(Default)]
-struct Book {
+struct AccountModel {
     free: i128,
     staked: i128,
     listed: bool,
-    /// Where it said last that it is.
+    /// The account's most recently declared region.
     region: Option<Region>,
     credits: i128,
     retired: i128,
-    /// Bonded, by duty.
+    /// Maps each role to its bonded stake.
     bonds: BTreeMap<StakeRole, i128>,
-    /// On its way out: duty, amount, until.
+    /// Unbonding stake as (role, amount, release time).
     leaving: Vec<(StakeRole, i128, TimeMs)>,
 }
 
@@ -83,13 +85,13 @@ struct Locked {
     opener: AccountId,
     amount: i128,
     reserve: i128,
-    /// Whether its opener was in the access list then.
+    /// Whether the opener was on the access list when the escrow was opened.
     listed: bool,
     open_parts: i128,
     released: BTreeSet<u32>,
 }
 
-/// What is claimed to be done.
+/// The work for which a claim requests payment.
 #[derive(Clone)]
 enum Work {
     Part(Box<TaskReport>),
@@ -104,29 +106,29 @@ struct Claim {
     rulings: [u32; 2],
 }
 
-struct Lot {
+struct AuctionModel {
     opener: AccountId,
     max: i128,
     reserve: i128,
     listed: bool,
-    /// Price and expected footprint, once opened.
+    /// Maps each bidder to its price and predicted footprint, or to `None` until the bid is revealed.
     bids: BTreeMap<AccountId, Option<(i128, i128)>>,
-    /// From the end of its phases to the deadline.
+    /// The time from the end of the reveal phase to the release deadline.
     work_ms: u64,
 }
 
-/// Books in plain integers.
+/// A model of all balances in plain integers.
 pub struct Auditor {
-    books: BTreeMap<AccountId, Book>,
+    books: BTreeMap<AccountId, AccountModel>,
     escrows: BTreeMap<TxId, Locked>,
     deposits: BTreeMap<ProposalId, AccountId>,
     plans: BTreeMap<TxId, Plan>,
     claims: BTreeMap<(TxId, u32), Claim>,
-    lots: BTreeMap<TxId, Lot>,
+    lots: BTreeMap<TxId, AuctionModel>,
     savings: BTreeMap<Hash, Saving>,
     earned: BTreeMap<Hash, Earned>,
     contents: BTreeMap<Hash, RegisterContent>,
-    /// Day, and what each kind was paid in it.
+    /// The current day, and the amount paid for each contribution kind on that day.
     emitted: (u64, BTreeMap<Contribution, i128>),
     supply_cap: i128,
     proposals: u64,
@@ -138,13 +140,13 @@ pub struct Auditor {
     minted: i128,
     /// Regions whose requesters get discounts.
     access_list: BTreeSet<Region>,
-    /// Words on what an account declared, by sort.
+    /// Maps each (account, kind of declaration) to its number of attestations.
     attested: BTreeMap<(AccountId, u8), u32>,
-    /// Day, and what was taken off in it.
+    /// Maps each account to a day and the regional discount received on that day.
     discounted: BTreeMap<AccountId, (u64, i128)>,
-    /// Until when validators are locked out.
+    /// Maps each jailed validator to the end of its jail term.
     jailed: BTreeMap<AccountId, TimeMs>,
-    /// Millionths of a uFTNS for a unit of weight.
+    /// The base fee, in millionths of a uFTNS per unit of weight.
     rate: i128,
     weight: i128,
     share: i128,
@@ -152,27 +154,27 @@ pub struct Auditor {
     dividends: dividends::Dividends,
     days: emission::Days,
     price: prices::Price,
-    /// Day, units in it, units in the one before.
+    /// Maps each account to (day, units bought that day, units bought the day before).
     volumes: BTreeMap<AccountId, (u64, i128, i128)>,
     quotas: quotas::Quotas,
     orders: orders::Orders,
     owed: BTreeMap<AccountId, retirement::Owed>,
     works: BTreeMap<Hash, royalties::Works>,
-    /// Of tasks for which one was declared.
+    /// Maps each task to its declared purpose.
     purposes: BTreeMap<TxId, purposes::Declaration>,
-    standings: standing::Standings,
+    standings: standing::Reputations,
 }
 
 impl Auditor {
     pub fn new(genesis: &Genesis) -> Self {
         let listed =
             |region: &Option<Region>| region.is_some_and(|region| genesis.regions.access_list.contains(&region));
-        let books: BTreeMap<AccountId, Book> = genesis
+        let books: BTreeMap<AccountId, AccountModel> = genesis
             .accounts
             .iter()
             .map(|entry| {
                 let free = i128::from(entry.balance.0);
-                let book = Book { free, listed: listed(&entry.region), ..Book::default() };
+                let book = AccountModel { free, listed: listed(&entry.region), ..AccountModel::default() };
                 (entry.policy.account(), book)
             })
             .collect();
@@ -216,7 +218,7 @@ impl Auditor {
             owed: BTreeMap::new(),
             works: BTreeMap::new(),
             purposes: BTreeMap::new(),
-            standings: standing::Standings::default(),
+            standings: standing::Reputations::default(),
         };
         auditor.quarters_begin(genesis.time);
         auditor.days_begin(genesis.time);
@@ -235,7 +237,7 @@ impl Auditor {
         self.books.get(id).map_or((0, 0), |book| (book.credits, book.retired))
     }
 
-    /// Burned, access fund, carbon pool, treasury, minted, owed as dividends.
+    /// Returns the totals: burned, access fund, carbon pool, treasury, minted and unpaid dividends.
     pub fn pools(&self) -> [i128; 6] {
         [self.burned, self.access_fund, self.carbon_pool, self.treasury, self.minted, self.unpaid_dividends()]
     }
@@ -297,7 +299,7 @@ impl Auditor {
             DueEvent::ClaimPaid { escrow, part, .. } => self.claim_stands(*escrow, *part),
             DueEvent::ClaimLapsed { escrow, part } => self.claim_falls(*escrow, *part, false),
             DueEvent::AuctionClosed { auction, winner, .. } => self.auctioned(*auction, *winner),
-            // What validators are paid was known before.
+            // `day_passes` has already accounted for validator rewards.
             DueEvent::PanelDrawn { .. } | DueEvent::DividendPaid { .. } | DueEvent::EmissionPaid { .. } => {}
             DueEvent::Failed { due, rejection } => panic!("audit: {due:?} failed: {rejection}"),
             DueEvent::QuarterEnded { .. } | DueEvent::DividendLapsed { .. } => self.quarter(event),
@@ -322,7 +324,7 @@ impl Auditor {
     pub fn sent(&mut self, tx: &Transaction, id: TxId, executed: bool) {
         self.fee(tx);
         if executed {
-            self.carried_out(tx, id);
+            self.on_executed(tx, id);
         }
     }
 
@@ -336,7 +338,7 @@ impl Auditor {
         self.burned += paid - paid / 2;
     }
 
-    fn carried_out(&mut self, tx: &Transaction, id: TxId) {
+    fn on_executed(&mut self, tx: &Transaction, id: TxId) {
         match &tx.op {
             Operation::Transfer(op) => self.pay(tx.account, op.to, op.amount.0),
             Operation::BatchTransfer(op) => {
@@ -358,11 +360,11 @@ impl Auditor {
             Operation::Vote(_) => {}
             Operation::Freeze(op) => self.froze(op.scope),
             Operation::Thaw(op) => self.thawed(&op.scope),
-            _ => self.carried_out_later(tx, id),
+            _ => self.on_executed_other(tx, id),
         }
     }
 
-    fn carried_out_later(&mut self, tx: &Transaction, id: TxId) {
+    fn on_executed_other(&mut self, tx: &Transaction, id: TxId) {
         match &tx.op {
             Operation::Schedule(op) => {
                 let (amount, left) = (i128::from(op.amount.0), i128::from(op.times));
@@ -370,12 +372,12 @@ impl Auditor {
                 self.plans.insert(id, Plan { from: tx.account, to: op.to, amount, left });
             }
             Operation::Unschedule(op) => {
-                let plan = self.plans.remove(&op.schedule).expect("audit: an unknown schedule was called off");
-                assert_eq!(plan.from, tx.account, "audit: a stranger called off a schedule");
+                let plan = self.plans.remove(&op.schedule).expect("audit: an unknown schedule was cancelled");
+                assert_eq!(plan.from, tx.account, "audit: a non-owner cancelled a schedule");
                 self.credit(plan.from, plan.amount * plan.left);
             }
-            Operation::Bond(op) => self.bond(tx.account, op.duty, i128::from(op.amount.0)),
-            Operation::Unbond(op) => self.unbond(tx.account, op.duty, i128::from(op.amount.0)),
+            Operation::Bond(op) => self.bond(tx.account, op.role, i128::from(op.amount.0)),
+            Operation::Unbond(op) => self.unbond(tx.account, op.role, i128::from(op.amount.0)),
             Operation::ProveEquivocation(op) => {
                 let offender = match *op.0 {
                     Equivocation::Votes { first, .. } => first.vote.validator,
@@ -388,8 +390,8 @@ impl Auditor {
                 let until = self.jailed.entry(offender).or_insert(now);
                 *until = (*until).max(now).plus_ms(JAIL_MS);
             }
-            Operation::Declare(op) => self.said_of_itself(tx.account, op.what),
-            Operation::Attest(op) => self.word_on(op.account, op.what),
+            Operation::Declare(op) => self.on_declared(tx.account, op.what),
+            Operation::Attest(op) => self.on_attested(op.account, op.what),
             Operation::ClaimSaving(op) => {
                 let saved = i128::from(op.baseline_ug) - i128::from(op.actual_ug);
                 assert!(saved > 0, "audit: nothing was saved");
@@ -422,20 +424,20 @@ impl Auditor {
         assert!(book.credits >= 0, "audit: {from} was let to use credits it does not have");
     }
 
-    fn bond(&mut self, id: AccountId, duty: StakeRole, amount: i128) {
+    fn bond(&mut self, id: AccountId, role: StakeRole, amount: i128) {
         self.debit(id, amount);
         self.dividends.touched.insert(id);
         let book = self.books.entry(id).or_default();
         book.staked += amount;
-        *book.bonds.entry(duty).or_default() += amount;
+        *book.bonds.entry(role).or_default() += amount;
     }
 
-    fn unbond(&mut self, id: AccountId, duty: StakeRole, amount: i128) {
+    fn unbond(&mut self, id: AccountId, role: StakeRole, amount: i128) {
         let until = self.now.plus_ms(UNBONDING_MS);
         let book = self.books.entry(id).or_default();
-        *book.bonds.entry(duty).or_default() -= amount;
-        assert!(book.bonds[&duty] >= 0, "audit: {id} was let to unbond what it has not bonded");
-        book.leaving.push((duty, amount, until));
+        *book.bonds.entry(role).or_default() -= amount;
+        assert!(book.bonds[&role] >= 0, "audit: {id} was let to unbond what it has not bonded");
+        book.leaving.push((role, amount, until));
     }
 
     fn unbonded(&mut self, id: AccountId) {
@@ -448,19 +450,20 @@ impl Auditor {
         book.free += freed;
     }
 
-    /// A tenth of what answers for the duty, rounded up: bonded first, then on its way out; a twentieth of it to whoever proved it.
-    pub(super) fn slash(&mut self, offender: AccountId, duty: StakeRole, prover: AccountId) {
+    /// Slashes 10 % of the stake for the role, rounded up: bonded stake first, then unbonding stake. The reporter gets
+    /// 5 % of the penalty.
+    pub(super) fn slash(&mut self, offender: AccountId, role: StakeRole, prover: AccountId) {
         self.dividends.touched.insert(offender);
         let book = self.books.entry(offender).or_default();
-        let leaving: i128 = book.leaving.iter().filter(|part| part.0 == duty).map(|part| part.1).sum();
-        let answering = book.bonds.get(&duty).copied().unwrap_or(0) + leaving;
+        let leaving: i128 = book.leaving.iter().filter(|part| part.0 == role).map(|part| part.1).sum();
+        let answering = book.bonds.get(&role).copied().unwrap_or(0) + leaving;
         let taken = (answering + 9) / 10;
         let mut wanted = taken;
-        let bonded = book.bonds.entry(duty).or_default();
+        let bonded = book.bonds.entry(role).or_default();
         let own = wanted.min(*bonded);
         *bonded -= own;
         wanted -= own;
-        for part in book.leaving.iter_mut().filter(|part| part.0 == duty) {
+        for part in book.leaving.iter_mut().filter(|part| part.0 == role) {
             let own = wanted.min(part.1);
             part.1 -= own;
             wanted -= own;

@@ -1,4 +1,4 @@
-//! Listings and orders in the auditor's books.
+//! Auditor model of listings and orders.
 
 use super::{Auditor, Claim, Locked, Work, standing};
 use mesh30k_ledger::features::market::{ListingKind, ListingTerms, Safety};
@@ -17,7 +17,7 @@ struct Listing {
     closed: bool,
 }
 
-/// An order with what was agreed when it was made.
+/// An order, with the terms agreed when it was placed.
 pub struct Order {
     buyer: AccountId,
     pub seller: AccountId,
@@ -32,7 +32,7 @@ pub struct Orders {
     of: BTreeMap<TxId, Order>,
 }
 
-/// A hundredth, rounded up.
+/// Returns the commission: 1 %, rounded up.
 pub fn commission(paid: i128) -> i128 {
     (paid + 99) / 100
 }
@@ -109,17 +109,23 @@ impl Auditor {
                 assert!(self.claims.insert((op.order, 0), claim).is_none(), "audit: delivered twice");
             }
             Operation::AcceptDelivery(op) => {
-                assert_eq!(self.orders.of[&op.order].buyer, who, "audit: a stranger accepted");
+                assert_eq!(
+                    self.orders.of[&op.order].buyer, who,
+                    "audit: an account other than the buyer accepted a delivery"
+                );
                 self.settle_delivery(op.order);
             }
-            // What is not paid comes back by itself, as after a deadline.
+            // Cancelling only moves the deadline. A scheduled action refunds the unpaid amount later.
             Operation::EscrowCancel(op) => {
-                assert_eq!(self.escrows[&op.escrow].opener, who, "audit: a stranger called a task off");
+                assert_eq!(self.escrows[&op.escrow].opener, who, "audit: a non-owner cancelled a task");
                 assert!(!self.orders.of.contains_key(&op.escrow), "audit: a seller was left with a promise");
             }
             Operation::RateOrder(op) => {
                 let order = self.orders.of.get_mut(&op.order).expect("audit: an unknown order was rated");
-                assert!(order.buyer == who && order.paid > 0 && !order.rated, "audit: rated by whoever paid, once");
+                assert!(
+                    order.buyer == who && order.paid > 0 && !order.rated,
+                    "audit: only a paying buyer may rate, once"
+                );
                 order.rated = true;
                 let seller = order.seller;
                 self.judged(seller, 2 * (i128::from(op.stars) - 3));
@@ -128,7 +134,8 @@ impl Auditor {
         }
     }
 
-    /// The whole price: a hundredth to the treasury, the rest to the owners and up the provenance.
+    /// Pays for a content order. The treasury gets 1 %. The rest is split between the owners and the parents'
+    /// royalties.
     pub(super) fn settle_delivery(&mut self, id: TxId) {
         let locked = self.escrows.get_mut(&id).expect("audit: an unknown order was paid");
         assert!(locked.released.insert(0), "audit: content was paid twice");

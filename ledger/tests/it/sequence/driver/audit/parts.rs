@@ -1,11 +1,12 @@
-//! Parts that are paid, in the auditor's books.
+//! Auditor model of payments for task parts.
 
 use super::{Auditor, orders, standing};
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::types::TxId;
 
 impl Auditor {
-    /// A million fuel at what it costs then, 100,000 uFTNS for a gram, 20 % premium, 30 % access, 15 % for wholly renewable.
+    /// Pays for a part: the current unit price per million fuel, 100,000 uFTNS per gram of carbon, a 20 % premium, a 30
+    /// % access discount and a green discount of up to 15 %.
     pub(super) fn settle(&mut self, escrow: TxId, report: &TaskReport) {
         let locked = self.escrows.get_mut(&escrow).expect("audit: an unknown escrow was released");
         assert!(locked.released.insert(report.part), "audit: a part was paid twice");
@@ -17,9 +18,9 @@ impl Auditor {
         let up = |of: i128, by: i128| (of + by - 1) / by;
         let units = up(i128::from(report.fuel), 1_000_000).max(1);
         let worker = crate::common::id_of(&crate::common::key(report.host.0 as u8));
-        // An order costs what was listed, whatever it took, and uses up no quota.
+        // A market order costs the listed price regardless of fuel, and uses no quota.
         let ordered = self.order(&escrow).map(|order| {
-            assert_eq!(order.seller, worker, "audit: an order was paid to somebody else");
+            assert_eq!(order.seller, worker, "audit: an order paid an account other than its seller");
             order.paid += 1;
         });
         let covered = if ordered.is_some() { 0 } else { self.quota_covers(opener, escrow, units) };
@@ -41,7 +42,7 @@ impl Auditor {
         let premium_of = |sum: i128| if was_listed { 0 } else { up(sum * 200_000, 1_000_000) };
         assert!(carbon + premium_of(most) <= reserve, "audit: a part was paid whose charges were not set aside");
         let premium = if listed { 0 } else { premium_of(base) };
-        // Only a module that was registered after the money was set aside may get less.
+        // The reserve is too small for the royalty only if the module was registered after the escrow was opened.
         let royalty = self.royalty_due(report.module, base).min(room - carbon - premium);
         self.worked(report.module, opener, royalty);
         self.access_fund += premium - discount;

@@ -1,20 +1,20 @@
-//! The price of computing in the auditor's books: step by step, as the book has it.
+//! Auditor model of the compute price, calculated step by step as documented.
 
 use super::Auditor;
 use mesh30k_ledger::types::AccountId;
 
-/// As in the driver's genesis.
+/// Interval between price adjustments in the driver's genesis.
 pub const STEP_MS: u64 = 60_000;
 pub const AGENT_STEP_UNITS: u64 = 1;
 const DAY_MS: u64 = 86_400_000;
 const VOTED: i128 = 1_000_000_000;
 
 pub struct Price {
-    /// Millionths of a uFTNS for a unit.
+    /// The price per unit, in millionths of a uFTNS.
     rate: i128,
     anchor: i128,
     day: u64,
-    /// Steps since 1970 that are over.
+    /// Number of price adjustment intervals since the Unix epoch.
     step: u64,
     used: i128,
     agents: i128,
@@ -25,7 +25,7 @@ impl Price {
         Self { rate: VOTED, anchor: VOTED, day: now_ms / DAY_MS, step: now_ms / STEP_MS, used: 0, agents: 0 }
     }
 
-    /// Goes through every step there was, one by one; nothing moves before the first agent came.
+    /// Applies all elapsed price adjustments in order. The price stays fixed until the first agent registers.
     fn advance(&mut self, now_ms: u64) {
         if self.agents == 0 {
             (self.step, self.day) = (now_ms / STEP_MS, now_ms / DAY_MS);
@@ -51,8 +51,8 @@ impl Auditor {
         self.price.agents += i128::try_from(agents).unwrap();
     }
 
-    /// What a worker earns for so many units, before its limit; the requester's volume takes off up to a tenth, and what quota covers
-    /// costs the voted price at most.
+    /// Returns the worker's pay for `units`, before the per-part limit. The volume discount is at most 10 %. Units
+    /// covered by quota cost at most the reference price.
     pub(super) fn wage(&mut self, opener: AccountId, units: i128, covered: i128) -> i128 {
         self.price.advance(self.now.0);
         self.price.used += units;

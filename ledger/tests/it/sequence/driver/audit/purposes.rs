@@ -1,4 +1,4 @@
-//! Purposes in the auditor's books, and what it costs to declare too much.
+//! Auditor model of task purposes and the penalty for overstating one.
 
 use super::{Auditor, standing};
 use mesh30k_ledger::features::purpose::Purpose;
@@ -9,7 +9,7 @@ pub struct Declaration {
     purpose: Purpose,
     in_force: Purpose,
     opener: AccountId,
-    /// What its parts may pay together.
+    /// The maximum total payment for the task's parts.
     size: i128,
     words: BTreeMap<AccountId, Purpose>,
     paid_for: bool,
@@ -22,15 +22,18 @@ impl Auditor {
 
     pub(super) fn declared(&mut self, opener: AccountId, task: TxId, purpose: Purpose) {
         let locked = &self.escrows[&task];
-        assert_eq!(locked.opener, opener, "audit: a stranger declared a purpose");
+        assert_eq!(locked.opener, opener, "audit: a non-owner declared a purpose");
         let size = locked.amount * (locked.open_parts + locked.released.len() as i128);
         let declared =
             Declaration { purpose, in_force: purpose, opener, size, words: BTreeMap::new(), paid_for: false };
         assert!(self.purposes.insert(task, declared).is_none(), "audit: a purpose was declared twice");
     }
 
-    /// Two reviewers who say the same, each by its last word, replace what counts. The first time that this puts a task lower than
-    /// it was declared, its opener pays what was pretended of its size, and a tenth of it, as far as its money goes.
+    /// Changes the task's effective purpose when the latest opinions of two reviewers agree.
+    ///
+    /// The opener pays a penalty the first time that the new purpose has a lower priority than the declared one. The
+    /// penalty is the task's maximum payment times the relative drop in priority, plus 10 % of that payment. It is
+    /// limited by the opener's balance.
     pub(super) fn reclassified(&mut self, reviewer: AccountId, task: TxId, purpose: Purpose) {
         let declared = self.purposes.get_mut(&task).expect("audit: an undeclared purpose was reclassified");
         assert_ne!(declared.in_force, purpose, "audit: what counts was said again");
@@ -55,7 +58,7 @@ impl Auditor {
     }
 }
 
-/// In tenths.
+/// Returns the priority factor of a purpose, in tenths.
 const fn worth(purpose: Purpose, listed: bool) -> i128 {
     match purpose {
         Purpose::ClimateAdaptation => 50,

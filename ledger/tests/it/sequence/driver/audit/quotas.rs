@@ -1,4 +1,4 @@
-//! Quota in the auditor's books. All agents of a history can compute and nothing else, so there is one kind of it.
+//! Auditor model of quota. All agents in a run have only the compute capability, so there is only one kind of quota.
 
 use super::Auditor;
 use mesh30k_ledger::features::purpose::Purpose;
@@ -9,7 +9,7 @@ use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// As in the driver's genesis.
+/// The length of a quota period in the driver's genesis.
 pub const QUOTA_PERIOD_MS: u64 = 100_000;
 pub const QUOTA_AGENT_UNITS: u64 = 60;
 const LEAST_TO_TRADE: i128 = 100_000_000;
@@ -23,7 +23,7 @@ struct Quota {
     drawn: i128,
     yielded: i128,
     reserved: BTreeMap<TxId, i128>,
-    /// Period and what was used in it.
+    /// The period, and the units used in it.
     used: (u64, i128),
 }
 
@@ -32,19 +32,19 @@ impl Quota {
         (self.own - self.lent - self.offered + self.borrowed + self.drawn - self.yielded).max(0)
     }
 
-    fn set_aside(&self) -> i128 {
+    fn reserved_units(&self) -> i128 {
         self.reserved.values().sum()
     }
 
     fn free(&self, period: u64) -> i128 {
         let used = if self.used.0 == period { self.used.1 } else { 0 };
-        (self.usable() - self.set_aside() - used).max(0)
+        (self.usable() - self.reserved_units() - used).max(0)
     }
 
-    /// The last task of all gives way first.
+    /// Shrinks the account's reservations until they fit its usable quota. The task with the highest id is cut first.
     fn cut(&mut self) {
-        while self.set_aside() > self.usable() {
-            let over = self.set_aside() - self.usable();
+        while self.reserved_units() > self.usable() {
+            let over = self.reserved_units() - self.usable();
             let mut last = self.reserved.last_entry().unwrap();
             *last.get_mut() -= over;
             if *last.get() <= 0 {
@@ -57,7 +57,7 @@ impl Quota {
 struct Offer {
     owner: AccountId,
     terms: OfferQuota,
-    /// Who has borrowed it, until when.
+    /// The borrower and the loan's end time, if the quota is lent.
     lent: Option<(AccountId, TimeMs)>,
 }
 
@@ -78,11 +78,11 @@ impl Auditor {
         self.now.0 / QUOTA_PERIOD_MS
     }
 
-    /// Own, borrowed, lent, offered, drawn, yielded, set aside.
+    /// Returns the account's quota: own, borrowed, lent, offered, drawn, yielded and reserved.
     pub fn quota(&self, id: &AccountId) -> [i128; 7] {
         let Some(quota) = self.quotas.of.get(id) else { return [0; 7] };
         let Quota { own, borrowed, lent, offered, drawn, yielded, .. } = *quota;
-        [own, borrowed, lent, offered, drawn, yielded, quota.set_aside()]
+        [own, borrowed, lent, offered, drawn, yielded, quota.reserved_units()]
     }
 
     pub fn quota_free(&self, id: &AccountId) -> i128 {
@@ -98,7 +98,7 @@ impl Auditor {
         let period = self.quota_period();
         match &tx.op {
             Operation::OfferQuota(op) => {
-                assert!(self.books[&tx.account].free >= LEAST_TO_TRADE, "audit: somebody poor offers quota");
+                assert!(self.books[&tx.account].free >= LEAST_TO_TRADE, "audit: balance too low to offer quota");
                 let quota = self.quotas.of.entry(tx.account).or_default();
                 let kept = quota.own - quota.lent - quota.offered;
                 let units = i128::from(op.units);
@@ -108,8 +108,11 @@ impl Auditor {
             }
             Operation::TakeQuota(op) => self.take_quota(tx.account, op.offer),
             Operation::WithdrawQuota(op) => {
-                let offer = self.quotas.offers.remove(&op.offer).expect("audit: an unknown offer was called off");
-                assert!(offer.owner == tx.account && offer.lent.is_none(), "audit: who may call off what");
+                let offer = self.quotas.offers.remove(&op.offer).expect("audit: an unknown offer was cancelled");
+                assert!(
+                    offer.owner == tx.account && offer.lent.is_none(),
+                    "audit: only the owner may cancel an open offer"
+                );
                 self.quotas.of.get_mut(&tx.account).unwrap().offered -= i128::from(offer.terms.units);
             }
             Operation::ReserveQuota(op) => {
@@ -123,12 +126,12 @@ impl Auditor {
                 }
             }
             Operation::DrawQuota(op) => self.draw_quota(tx.account, op.escrow, i128::from(op.units)),
-            other => panic!("audit: nobody told the auditor of {other:?}"),
+            other => panic!("audit: the auditor does not handle {other:?}"),
         }
     }
 
     fn take_quota(&mut self, taker: AccountId, id: TxId) {
-        assert!(self.books[&taker].free >= LEAST_TO_TRADE, "audit: somebody poor takes quota");
+        assert!(self.books[&taker].free >= LEAST_TO_TRADE, "audit: balance too low to take quota");
         let period = self.quota_period();
         let offer = self.quotas.offers.get_mut(&id).expect("audit: an unknown offer was taken");
         assert!(offer.lent.is_none() && offer.owner != taker, "audit: an offer was taken twice, or by its owner");
@@ -155,7 +158,8 @@ impl Auditor {
         self.pay(taker, owner, price);
     }
 
-    /// From proof-of-work first, then from luxury, in order of task; sixteen at most, nothing from oneself.
+    /// Draws quota from proof-of-work tasks first, then from luxury tasks, in order of task id. Uses at most 16 sources
+    /// and skips the opener's own tasks.
     fn draw_quota(&mut self, opener: AccountId, task: TxId, units: i128) {
         assert_eq!(self.purpose(&task), Some(Purpose::DisasterResponse), "audit: drawn for other work");
         let mut sources = BTreeSet::new();
@@ -192,7 +196,7 @@ impl Auditor {
         match event {
             DueEvent::QuotaReturned { offer, .. } => {
                 let offer = self.quotas.offers.remove(offer).expect("audit: an unknown loan went back");
-                let (borrower, until) = offer.lent.expect("audit: what nobody borrowed went back");
+                let (borrower, until) = offer.lent.expect("audit: quota was returned without a loan");
                 assert!(self.now >= until, "audit: a loan went back early");
                 let units = i128::from(offer.terms.units);
                 self.quotas.of.get_mut(&offer.owner).unwrap().lent -= units;
@@ -214,7 +218,7 @@ impl Auditor {
                     let quota = self.quotas.of.get_mut(&owner).unwrap();
                     quota.yielded -= units;
                     if open {
-                        let room = quota.usable() - quota.set_aside();
+                        let room = quota.usable() - quota.reserved_units();
                         let had = quota.reserved.get(&task).copied().unwrap_or(0);
                         quota.set(task, had + units.min(room));
                     }
@@ -224,7 +228,7 @@ impl Auditor {
         }
     }
 
-    /// What of so many units a task's quota covers.
+    /// Consumes the task's reserved quota and returns how many of `units` it covers.
     pub(super) fn quota_covers(&mut self, opener: AccountId, task: TxId, units: i128) -> i128 {
         let period = self.quota_period();
         let Some(quota) = self.quotas.of.get_mut(&opener) else { return 0 };
@@ -236,7 +240,8 @@ impl Auditor {
         covered
     }
 
-    /// A task is over: paid, or its rest went back. What was drawn for it goes back later.
+    /// Releases the reservation of a task that was fully paid or refunded. Emergency quota drawn for it is returned
+    /// later.
     pub(super) fn quota_freed(&mut self, opener: AccountId, task: TxId) {
         let drawn = self.quotas.draws.contains_key(&task);
         if let Some(quota) = self.quotas.of.get_mut(&opener).filter(|_| !drawn) {

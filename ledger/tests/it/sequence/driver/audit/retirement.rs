@@ -1,9 +1,9 @@
-//! What workers owe in retired credits, in the auditor's books.
+//! Auditor model of workers' obligations to retire credits.
 
 use super::Auditor;
 use mesh30k_ledger::types::AccountId;
 
-/// Short enough that a history of hours has many.
+/// Length of a retirement period. It is short, so that a run of a few hours spans many periods.
 pub const RETIREMENT_PERIOD_MS: u64 = 600_000;
 
 #[derive(Default)]
@@ -16,13 +16,16 @@ pub struct Owed {
 }
 
 impl Auditor {
-    /// Of the running period, of those before, retired for it, paid for it.
+    /// Returns the worker's obligation: accrued this period, due from earlier periods, settled by retirement and
+    /// settled by payment.
     pub fn owed_credits(&self, worker: &AccountId) -> [i128; 4] {
         self.owed.get(worker).map_or([0; 4], |owed| [owed.running, owed.due, owed.spent, owed.paid])
     }
 
-    /// What is kept back from a wage: a uFTNS for ten micrograms that are due and could have been bought. Whoever lacks some of 70 %
-    /// owes as much of its footprint.
+    /// Returns the amount withheld from a payment: 1 uFTNS per 10 ug that is due and available as credits.
+    ///
+    /// The renewable target is 70 %. For each percentage point below it, a worker owes credits for 1 % of its
+    /// footprint.
     pub(super) fn kept_back(&mut self, worker: AccountId, footprint_ug: i128, renewable: u32, wage: i128) -> i128 {
         let period = self.now.0 / RETIREMENT_PERIOD_MS;
         let supply: i128 = self.books.values().map(|book| book.credits).sum();

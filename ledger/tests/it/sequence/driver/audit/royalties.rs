@@ -1,9 +1,9 @@
-//! Content that works in tasks, and how much it is used, in the auditor's books.
+//! Auditor model of royalties and impact scores.
 
 use super::Auditor;
 use mesh30k_ledger::types::{AccountId, Hash};
 
-/// What is known of one content beside its registration.
+/// Usage statistics of one content item.
 #[derive(Default)]
 pub struct Works {
     stars: i128,
@@ -11,9 +11,9 @@ pub struct Works {
     earned: i128,
     earned_uses: i128,
     earned_by_others: i128,
-    /// Thousandths of uses, downloads and citations, and of which day.
+    /// The scores for uses, downloads and citations (in thousandths), and the day of their last update.
     impact: ([i128; 3], u64),
-    /// How often it was used, downloaded, cited.
+    /// The number of uses, downloads and citations.
     counts: [i128; 3],
 }
 
@@ -50,7 +50,7 @@ impl Auditor {
         self.contents[content].owners.iter().any(|share| share.owner == who)
     }
 
-    /// Owners that use their own do not count.
+    /// Counts a use or download. An owner's own use adds no impact.
     fn reached_by(&mut self, content: Hash, by: AccountId, kind: usize) {
         self.works.entry(content).or_default().counts[kind] += 1;
         if !self.is_owner(&content, by) {
@@ -66,7 +66,8 @@ impl Auditor {
         self.reached_by(content, by, DOWNLOAD);
     }
 
-    /// By uses of what was made from it; of these, `others` were not of the users' own. Nor does it count who cites oneself.
+    /// Records `uses` citations from derived content. `others` is the number of those uses by non-owners.
+    /// Self-citations add no impact.
     pub(super) fn cited(&mut self, content: Hash, uses: i128, others: i128, by: Option<AccountId>) {
         self.works.entry(content).or_default().counts[CITATION] += uses;
         if by.is_none_or(|by| !self.is_owner(&content, by)) {
@@ -74,12 +75,13 @@ impl Auditor {
         }
     }
 
-    /// Uses, downloads and citations of a content: how often, and what they weigh as of the day of the last.
+    /// Returns the counts of uses, downloads and citations, and their scores as of the last update.
     pub fn impact_of(&self, content: &Hash) -> ([i128; 3], [i128; 3]) {
         self.works.get(content).map_or_else(Default::default, |works| (works.counts, works.impact.0))
     }
 
-    /// What was agreed when it was registered, times a quarter a star and a quarter; eight ratings of three stars are given.
+    /// Returns the registered royalty times the quality factor, which is (mean stars + 1) / 4. The mean includes a
+    /// prior of eight 3-star ratings.
     pub(super) fn royalty_due(&self, module: Hash, base: i128) -> i128 {
         let Some(content) = self.contents.get(&module) else { return 0 };
         let (stars, ratings) = self.works.get(&module).map_or((0, 0), |works| (works.stars, works.ratings));
@@ -89,7 +91,7 @@ impl Auditor {
 
     pub(super) fn worked(&mut self, module: Hash, opener: AccountId, royalty: i128) {
         if !self.contents.contains_key(&module) {
-            assert_eq!(royalty, 0, "audit: a royalty for nobody");
+            assert_eq!(royalty, 0, "audit: a royalty has no recipient");
             return;
         }
         self.used(module, opener);
@@ -108,7 +110,8 @@ impl Auditor {
         self.earned_up(content, earned, (uses, others), None);
     }
 
-    /// Up to a quarter for an owner, half of that at a hundred uses.
+    /// Returns the bonus for a content owner. The bonus approaches 25 % of `amount` as the impact score grows, and is
+    /// 12.5 % at 100 uses.
     pub(super) fn impact_bonus(&self, evidence: Hash, account: AccountId, amount: i128) -> i128 {
         let owns =
             |content: &mesh30k_ledger::operation::RegisterContent| content.owners.iter().any(|of| of.owner == account);

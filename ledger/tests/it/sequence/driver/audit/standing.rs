@@ -1,4 +1,4 @@
-//! Reputation and confidence in the auditor's books. A history lasts days, so that nothing of them is forgotten here.
+//! Auditor model of reputation and confidence. A run covers only a few days, so decay is not modelled.
 
 use super::Auditor;
 use mesh30k_ledger::types::{AccountId, Scope, TxId};
@@ -10,7 +10,8 @@ pub const NEVER_OPENED: i128 = -20;
 pub const TOO_HIGH: i128 = -50;
 pub const TWO_VOTES: i128 = -300;
 const NEVER_SERVED: i128 = -10;
-/// Twice the time to look at a claim, once that to rule on it.
+/// An auction winner is penalised for not running the task only if it had at least this much time. Equals two challenge
+/// periods plus one ruling period.
 const WORK_MS: u64 = 2 * 3_000 + 12_000;
 
 struct Won {
@@ -20,7 +21,7 @@ struct Won {
 }
 
 #[derive(Default)]
-pub struct Standings {
+pub struct Reputations {
     scores: BTreeMap<AccountId, i128>,
     confidence: BTreeMap<AccountId, i128>,
     won: BTreeMap<TxId, Won>,
@@ -30,13 +31,13 @@ pub struct Standings {
 }
 
 impl Auditor {
-    /// Reputation, and confidence in millionths.
+    /// Returns the account's reputation and its confidence in ppm.
     pub fn standing(&self, id: &AccountId) -> (i128, i128) {
         let of = |map: &BTreeMap<AccountId, i128>, start| map.get(id).copied().unwrap_or(start);
         (of(&self.standings.scores, 500), of(&self.standings.confidence, 500_000))
     }
 
-    /// What came of orders since this was asked last.
+    /// Returns the coverage labels of auction outcomes since the last call.
     pub fn reached(&mut self) -> Vec<&'static str> {
         std::mem::take(&mut self.standings.reached)
     }
@@ -58,8 +59,9 @@ impl Auditor {
         self.standings.contested.insert(escrow);
     }
 
-    /// No bid is better than the winner's by price and carbon, for what is thought of its bidder: compared as fractions, in millionths
-    /// of a uFTNS at a tenth of a FTNS a gram. Of equals, the first account.
+    /// Asserts that the winner has the best bid. Bids are ranked by cost / (reputation x confidence), lowest first, as
+    /// exact fractions. The cost is the price plus carbon at 0.1 FTNS/g, in millionths of a uFTNS. Ties go to the
+    /// lowest account id.
     pub(super) fn best_won(&self, bids: &BTreeMap<AccountId, Option<(i128, i128)>>, winner: AccountId) {
         let opened = bids.iter().filter_map(|(who, bid)| Some((*who, (*bid)?)));
         let weighed = opened.map(|(who, (price, carbon))| {
@@ -78,8 +80,10 @@ impl Auditor {
         self.standings.won.insert(order, Won { winner, expected, work_ms });
     }
 
-    /// A bid that said within a tenth, a quarter, a half what came is worth a paid part, half of one, nothing; what is further off
-    /// takes as much. What was contested says nothing.
+    /// Updates the winner's confidence and reputation from the accuracy of its carbon prediction.
+    ///
+    /// An error of at most 10 % earns 2 reputation points, at most 25 % earns 1, and at most 50 % earns none. An error
+    /// of at most 75 % costs 1 point, and a larger one costs 2. A disputed receipt changes nothing.
     pub(super) fn served(&mut self, order: &TxId, footprint_ug: i128) {
         let Some(Won { winner, expected, .. }) = self.standings.won.remove(order) else { return };
         if self.standings.contested.contains(order) {

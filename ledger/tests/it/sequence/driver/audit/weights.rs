@@ -1,8 +1,8 @@
-//! What each kind of operation weighs.
+//! Auditor model of operation weights.
 
 use mesh30k_ledger::operation::Operation;
 
-/// What each kind costs beyond the ten of its envelope, as the book has it.
+/// Returns the documented weight of an operation, excluding the base weight of 10 per transaction.
 pub(super) fn weight(op: &Operation) -> i128 {
     match op {
         Operation::Transfer(_) | Operation::Vote(_) | Operation::Freeze(_) | Operation::Thaw(_) => 5,
@@ -20,7 +20,7 @@ pub(super) fn weight(op: &Operation) -> i128 {
         Operation::BuyUse(_) => 150,
         Operation::RateContent(_) => 10,
         Operation::RotateKey(_) | Operation::TakeQuota(_) => 20,
-        Operation::Anchor(anchor) => 20 + 3 * anchor.away.len() as i128,
+        Operation::AttestSector(anchor) => 20 + 3 * anchor.away.len() as i128,
         Operation::OfferQuota(_) | Operation::WithdrawQuota(_) | Operation::ReserveQuota(_) => 10,
         Operation::DrawQuota(_) | Operation::AcceptDelivery(_) | Operation::CollectRoyalties(_) => 150,
         Operation::CreateListing(_) | Operation::ChangeListing(_) | Operation::PlaceOrder(_) => 20,

@@ -1,0 +1,120 @@
+# Prometheus alert rules. See ../monitoring.md for the runbook of each alert.
+groups:
+  - name: mesh30k
+    rules:
+      - alert: MeshNodeDown
+        expr: up{job="mesh30k"} == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: The node is not responding.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshnodedown"
+      - alert: MeshLedgerStalled
+        expr: changes(mesh30k_ledger_final_height[3m]) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: No new blocks are becoming final.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshledgerstalled"
+      - alert: MeshValidatorNotSigning
+        expr: mesh30k_validator_signing_disabled == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The validator refuses to sign.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshvalidatornotsigning"
+      - alert: MeshValidatorsMissing
+        expr: mesh30k_validators_not_voting > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Some validators are not voting.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshvalidatorsmissing"
+      - alert: MeshDiskLow
+        expr: mesh30k_disk_free_bytes < 2^30
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Less than 1 GiB of disk space is free.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshdisklow"
+      - alert: MeshDiskFull
+        expr: mesh30k_disk_read_only == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The node is read-only because its disk is almost full.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshdiskfull"
+      - alert: MeshPanicked
+        # The second clause catches the first panic, which creates the series and is therefore invisible to `increase`.
+        expr: >-
+          increase(mesh30k_panics_total[30m]) > 0
+          or (mesh30k_panics_total unless last_over_time(mesh30k_panics_total[1d] offset 30m))
+        labels: { severity: warning }
+        annotations:
+          summary: A component of the node panicked.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshpanicked"
+      - alert: MeshBackgroundJobsUnpaid
+        expr: mesh30k_background_jobs_unpaid > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The node cannot pay the fees of its background jobs.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshbackgroundjobsunpaid"
+      - alert: MeshEvidenceUnsettled
+        expr: mesh30k_evidence_unsettled > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The ledger has not acted on evidence of validator misbehaviour.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshevidenceunsettled"
+      - alert: MeshArrivalLate
+        expr: >-
+          increase(mesh30k_arrival_release_error_seconds_bucket{le="0.05"}[15m])
+          / ignoring (le) (increase(mesh30k_arrival_release_error_seconds_count[15m]) >= 100) < 0.95
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: More than 5 % of agent actions missed the target time by over 50 ms.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#mesharrivallate"
+      - alert: MeshFrozen
+        expr: mesh30k_freeze_scopes > 0
+        for: 30m
+        labels: { severity: info }
+        annotations:
+          summary: A freeze has been active for 30 minutes.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshfrozen"
+      - alert: MeshDegraded
+        expr: mesh30k_health_mode > 0 < 4
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The mesh is in a degraded mode.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshdegraded"
+      - alert: MeshEmergency
+        expr: mesh30k_health_mode == 4
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The mesh is in emergency mode.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshemergency"
+      - alert: MeshBreakerOpen
+        expr: mesh30k_health_breakers_open > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: A circuit breaker has been open for 15 minutes.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshbreakeropen"
+      - alert: MeshSloMissed
+        expr: mesh30k_slo_met == 0
+        for: 30m
+        labels: { severity: info }
+        annotations:
+          summary: An SLI is missing its SLO target.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshslomissed"
+      - alert: MeshConflictUrgent
+        expr: mesh30k_conflict_unresolved{state="urgent"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: An urgent conflict needs a decision from an operator.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshconflicturgent"

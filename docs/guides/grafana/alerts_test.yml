@@ -1,0 +1,196 @@
+# Run with `promtool test rules alerts_test.yml`. Each series is healthy for at least an hour and then triggers its alert.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="mesh30k"}', values: 1x59 0x59 }
+    alert_rule_test:
+      - { alertname: MeshNodeDown, eval_time: 59m }
+      - alertname: MeshNodeDown
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: mesh30k }
+            exp_annotations:
+              summary: The node is not responding.
+              runbook_url: /guides/monitoring.html#meshnodedown
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_ledger_final_height', values: 0+12x59 708x59 }
+    alert_rule_test:
+      - { alertname: MeshLedgerStalled, eval_time: 59m }
+      - alertname: MeshLedgerStalled
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: No new blocks are becoming final.
+              runbook_url: /guides/monitoring.html#meshledgerstalled
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_validator_signing_disabled', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshValidatorNotSigning, eval_time: 59m }
+      - alertname: MeshValidatorNotSigning
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: The validator refuses to sign.
+              runbook_url: /guides/monitoring.html#meshvalidatornotsigning
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_validators_not_voting', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshValidatorsMissing, eval_time: 59m }
+      - alertname: MeshValidatorsMissing
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: Some validators are not voting.
+              runbook_url: /guides/monitoring.html#meshvalidatorsmissing
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_disk_free_bytes', values: 5e9x59 5e8x59 }
+    alert_rule_test:
+      - { alertname: MeshDiskLow, eval_time: 59m }
+      - alertname: MeshDiskLow
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: Less than 1 GiB of disk space is free.
+              runbook_url: /guides/monitoring.html#meshdisklow
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_disk_read_only', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshDiskFull, eval_time: 59m }
+      - alertname: MeshDiskFull
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: The node is read-only because its disk is almost full.
+              runbook_url: /guides/monitoring.html#meshdiskfull
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_panics_total', values: _x99 1x99 }
+    alert_rule_test:
+      - { alertname: MeshPanicked, eval_time: 3h }
+      - alertname: MeshPanicked
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: A component of the node panicked.
+              runbook_url: /guides/monitoring.html#meshpanicked
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_background_jobs_unpaid', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshBackgroundJobsUnpaid, eval_time: 59m }
+      - alertname: MeshBackgroundJobsUnpaid
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: The node cannot pay the fees of its background jobs.
+              runbook_url: /guides/monitoring.html#meshbackgroundjobsunpaid
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_evidence_unsettled', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshEvidenceUnsettled, eval_time: 59m }
+      - alertname: MeshEvidenceUnsettled
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: The ledger has not acted on evidence of validator misbehaviour.
+              runbook_url: /guides/monitoring.html#meshevidenceunsettled
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_arrival_release_error_seconds_bucket{le="0.05"}', values: 0+99x59 5841+80x59 }
+      - { series: 'mesh30k_arrival_release_error_seconds_count', values: 0+100x59 5900+100x59 }
+    alert_rule_test:
+      - { alertname: MeshArrivalLate, eval_time: 59m }
+      - alertname: MeshArrivalLate
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: More than 5 % of agent actions missed the target time by over 50 ms.
+              runbook_url: /guides/monitoring.html#mesharrivallate
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_freeze_scopes', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshFrozen, eval_time: 59m }
+      - alertname: MeshFrozen
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: info }
+            exp_annotations:
+              summary: A freeze has been active for 30 minutes.
+              runbook_url: /guides/monitoring.html#meshfrozen
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_health_mode', values: -1x59 2x59 }
+    alert_rule_test:
+      - { alertname: MeshDegraded, eval_time: 59m }
+      - alertname: MeshDegraded
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: The mesh is in a degraded mode.
+              runbook_url: /guides/monitoring.html#meshdegraded
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_health_mode', values: 3x59 4x59 }
+    alert_rule_test:
+      - { alertname: MeshEmergency, eval_time: 59m }
+      - alertname: MeshEmergency
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: The mesh is in emergency mode.
+              runbook_url: /guides/monitoring.html#meshemergency
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_health_breakers_open', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshBreakerOpen, eval_time: 59m }
+      - alertname: MeshBreakerOpen
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: A circuit breaker has been open for 15 minutes.
+              runbook_url: /guides/monitoring.html#meshbreakeropen
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_slo_met', values: 1x59 0x59 }
+    alert_rule_test:
+      - { alertname: MeshSloMissed, eval_time: 59m }
+      - alertname: MeshSloMissed
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: info }
+            exp_annotations:
+              summary: An SLI is missing its SLO target.
+              runbook_url: /guides/monitoring.html#meshslomissed
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_conflict_unresolved{state="urgent"}', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshConflictUrgent, eval_time: 59m }
+      - alertname: MeshConflictUrgent
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical, state: urgent }
+            exp_annotations:
+              summary: An urgent conflict needs a decision from an operator.
+              runbook_url: /guides/monitoring.html#meshconflicturgent

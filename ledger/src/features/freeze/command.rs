@@ -1,0 +1,115 @@
+//! Stateless verification of freeze and thaw commands. Nodes apply these commands on receipt, without waiting for a
+//! block.
+
+use super::operations::{MAX_FREEZE_MS, MAX_REASON_BYTES};
+use crate::keys::verify;
+use crate::operation::Operation;
+use crate::operators::Operators;
+use crate::signing::ChainContext;
+use crate::transaction::{MAX_SIGNATURES, SignedTransaction};
+use crate::types::{ChainId, Scope, TimeMs, TxId};
+
+/// A verified freeze or thaw command. A node applies it on receipt, before it is in a block.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FreezeCommand {
+    /// The id of the transaction that carries the command.
+    pub id: TxId,
+    /// The affected part of the mesh.
+    pub scope: Scope,
+    pub reason: String,
+    /// End of the freeze, or `None` for a thaw.
+    pub until: Option<TimeMs>,
+}
+
+/// The reason a freeze or thaw command is rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FreezeCommandError {
+    /// The command is for another chain.
+    #[error("the command is for chain {found} (or another genesis), expected {expected}")]
+    WrongChain {
+        /// The chain named in the command.
+        found: ChainId,
+        expected: ChainId,
+    },
+    /// The transaction contains a different operation.
+    #[error("expected a freeze or thaw, found {0}")]
+    OtherOperation(&'static str),
+    /// The command has expired.
+    #[error("the command expired at {valid_until}, the time is {now}")]
+    Expired {
+        valid_until: TimeMs,
+        /// The verifier's local time.
+        now: TimeMs,
+    },
+    /// The freeze exceeds the maximum duration.
+    #[error("the freeze ends at {until}, the latest allowed end is {latest}")]
+    TooLong {
+        until: TimeMs,
+        /// The latest allowed end.
+        latest: TimeMs,
+    },
+    /// The reason is empty or too long.
+    #[error("the reason is {bytes} bytes, it must be 1 to {MAX_REASON_BYTES}")]
+    Reason {
+        /// Length of the reason in bytes.
+        bytes: usize,
+    },
+    /// The command has too many signatures.
+    #[error("the command has {found} signatures, the limit is {MAX_SIGNATURES}")]
+    TooManySignatures { found: usize },
+    /// A signature is invalid. Every signature must be valid. Otherwise an attacker could append invalid signatures to
+    /// make a replayed command look new.
+    #[error("the command has an invalid signature")]
+    BadSignature,
+    /// Too few operators signed.
+    #[error("{valid} valid operator signatures, {threshold} required")]
+    BelowThreshold {
+        /// Number of distinct operators with a valid signature.
+        valid: usize,
+        /// Number of signatures required.
+        threshold: usize,
+    },
+}
+
+/// Verifies a freeze or thaw command without the ledger state: chain, expiry, limits and operator signatures.
+///
+/// # Errors
+/// Returns the first check that fails.
+pub fn verify_freeze_command(
+    order: &SignedTransaction,
+    operators: &Operators,
+    context: &ChainContext,
+    now: TimeMs,
+) -> Result<FreezeCommand, FreezeCommandError> {
+    let tx = &order.tx;
+    if tx.context() != *context {
+        return Err(FreezeCommandError::WrongChain { found: tx.chain, expected: context.chain });
+    }
+    let (scope, reason, until) = match &tx.op {
+        Operation::Freeze(freeze) => (freeze.scope, &freeze.reason, Some(freeze.until)),
+        Operation::Thaw(thaw) => (thaw.scope, &thaw.reason, None),
+        other => return Err(FreezeCommandError::OtherOperation(other.name())),
+    };
+    if now > tx.valid_until {
+        return Err(FreezeCommandError::Expired { valid_until: tx.valid_until, now });
+    }
+    if reason.is_empty() || reason.len() > MAX_REASON_BYTES {
+        return Err(FreezeCommandError::Reason { bytes: reason.len() });
+    }
+    let latest = now.plus_ms(MAX_FREEZE_MS);
+    if let Some(until) = until.filter(|until| *until > latest) {
+        return Err(FreezeCommandError::TooLong { until, latest });
+    }
+    if order.signatures.len() > MAX_SIGNATURES {
+        return Err(FreezeCommandError::TooManySignatures { found: order.signatures.len() });
+    }
+    let (hash, signatures) = (tx.signing_hash(), &order.signatures);
+    let (valid, threshold) = (operators.count_valid(&hash, signatures), usize::from(operators.threshold));
+    if valid < threshold {
+        return Err(FreezeCommandError::BelowThreshold { valid, threshold });
+    }
+    if !signatures.iter().all(|keyed| verify(&keyed.key, hash.as_bytes(), &keyed.signature)) {
+        return Err(FreezeCommandError::BadSignature);
+    }
+    Ok(FreezeCommand { id: tx.id(), scope, reason: reason.clone(), until })
+}

@@ -1,0 +1,375 @@
+//! A fixed sequence of blocks that triggers every rejection. An insta snapshot pins the resulting Merkle roots.
+//!
+//! Rewording a message must leave the snapshot unchanged. If the snapshot changes, old and new nodes would compute
+//! different roots for these blocks. A rejection of severity `Void` invalidates its block and so never affects a root.
+//! For those rejections, the snapshot pins only the encoding.
+
+use super::scene::{HOUR_MS, SALT, Scene, order, scene, terms};
+use crate::common::tasks::{receipt, report};
+use crate::common::{
+    START, World, agents, alice, bob, id_of, key, node_registration, operator, prove, register, two_votes,
+};
+use borsh::BorshDeserialize;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::execute::BlockError;
+use mesh30k_ledger::features::emission::Contribution;
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::features::governance::{Choice, FailureReason, ParameterChange, ProposalKind, SeatChange};
+use mesh30k_ledger::features::market::{ListingKind, ListingTerms, Safety};
+use mesh30k_ledger::features::staking::StakeRole;
+use mesh30k_ledger::features::topology::{NodeRegistration, SectorDigests};
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::{PublicKey, SecretKey, Signature};
+use mesh30k_ledger::operation::*;
+use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::{self, Rejection, Severity};
+use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
+use mesh30k_ledger::types::*;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+static HISTORY: LazyLock<History> = LazyLock::new(|| {
+    let mut history = History { scene: scene(), rejections: Vec::new(), commitments: Vec::new() };
+    let chapters = [invalid_blocks, envelopes, escrows, receipts, market, accounts, hosts, proposals, after_the_vote];
+    chapters.iter().for_each(|chapter| chapter(&mut history));
+    history
+});
+
+struct History {
+    scene: Scene,
+    rejections: Vec<Rejection>,
+    /// One hash per block, covering its three Merkle roots: state, outcomes and block history.
+    commitments: Vec<Hash>,
+}
+
+impl History {
+    fn world(&self) -> &World {
+        &self.scene.world
+    }
+
+    fn block(&mut self, after_ms: u64, transactions: Vec<SignedTransaction>) -> Vec<Outcome> {
+        let (_, execution) = self.scene.world.run(after_ms, transactions);
+        self.commitments.push(execution.commitment.hash());
+        self.rejections.extend(execution.outcomes.iter().filter_map(Outcome::rejection));
+        execution.outcomes
+    }
+
+    #[track_caller]
+    fn accept(&mut self, from: &SecretKey, op: Operation) {
+        let outcomes = self.block(1, vec![self.world().signed(from, op)]);
+        assert!(outcomes[0].is_executed(), "{outcomes:?}");
+    }
+
+    #[track_caller]
+    fn reject(&mut self, code: &str, from: &SecretKey, op: Operation) {
+        self.reject_signed(code, self.world().signed(from, op));
+    }
+
+    #[track_caller]
+    fn reject_signed(&mut self, code: &str, signed: SignedTransaction) {
+        let outcomes = self.block(1, vec![signed]);
+        assert_eq!(outcomes[0].rejection().map(Rejection::code), Some(code), "{outcomes:?}");
+    }
+
+    fn failure_reasons(&self) -> Vec<FailureReason> {
+        let proposals = (1..).map_while(|id| query::proposal(&self.world().state, ProposalId(id)).unwrap());
+        proposals.filter_map(|proposal| proposal.reason).collect()
+    }
+}
+
+fn pay(to: &SecretKey, amount: u64, memo_bytes: usize) -> Operation {
+    Operation::Transfer(Transfer { to: id_of(to), amount: Uftns(amount), memo: "m".repeat(memo_bytes) })
+}
+
+fn sponsored(world: &World, from: &SecretKey, op: Operation, sponsor: &SecretKey) -> SignedTransaction {
+    let mut signed = Transaction { sponsor: Some(id_of(sponsor)), ..world.tx(from, op) }.sign(&[from]);
+    signed.add_sponsor_signature(sponsor);
+    signed
+}
+
+fn propose(title: &str, changes: &[(Parameter, u64)]) -> Operation {
+    let changes = changes.iter().map(|&(parameter, value)| ParameterChange { parameter, value }).collect();
+    Operation::Propose(Propose { title: title.into(), kind: ProposalKind::Parameter(changes) })
+}
+
+fn vote(proposal: u64) -> Operation {
+    Operation::Vote(Vote { proposal: ProposalId(proposal), choice: Choice::Yes })
+}
+
+fn invalid_blocks(h: &mut History) {
+    let world = &h.scene.world;
+    let tx = || world.tx(&alice(), pay(&bob(), 5, 0));
+    let altered = |change: fn(&mut SignedTransaction)| {
+        let mut signed = tx().sign(&[&alice()]);
+        change(&mut signed);
+        signed
+    };
+    for signed in [
+        Transaction { chain: ChainId::new("other").unwrap(), ..tx() }.sign(&[&alice()]),
+        world.signed(&alice(), pay(&bob(), 5, 200_000)),
+        altered(|signed| (0..32).for_each(|_| signed.signatures.push(signed.signatures[0]))),
+        altered(|signed| signed.signatures.push(signed.signatures[0])),
+        Transaction { account: id_of(&key(200)), ..tx() }.sign(&[&alice()]),
+        tx().sign(&[&bob()]),
+        tx().sign(&[]),
+        sponsored(world, &alice(), pay(&bob(), 5, 0), &bob()),
+        altered(|signed| signed.signatures[0].signature = Signature([7; 64])),
+    ] {
+        let Err(BlockError::VoidTransaction { rejection, .. }) = world.try_run(1, vec![signed]) else {
+            panic!("the block after {:?} must be invalid", h.rejections.last())
+        };
+        assert_eq!(rejection.severity(), Severity::Void);
+        h.rejections.push(rejection);
+    }
+}
+
+fn envelopes(h: &mut History) {
+    let tx = h.world().tx(&alice(), pay(&bob(), 5, 0));
+    h.reject_signed("expired", Transaction { valid_until: START, ..tx.clone() }.sign(&[&alice()]));
+    h.reject("unknown_account", &key(200), pay(&bob(), 5, 0));
+    h.reject_signed("unknown_sponsor", sponsored(h.world(), &alice(), register(None, vec![]), &key(200)));
+    h.reject_signed("replayed", Transaction { nonce: 0, ..tx.clone() }.sign(&[&alice()]));
+    h.reject_signed("nonce_ahead", Transaction { nonce: 999, ..tx.clone() }.sign(&[&alice()]));
+    h.reject_signed("fee_limit", Transaction { fee_limit: Uftns(1), ..tx }.sign(&[&alice()]));
+    h.accept(&alice(), pay(&key(201), 1, 0));
+    h.reject("fee_unaffordable", &key(201), pay(&bob(), 5, 0));
+    h.reject("out_of_bounds", &alice(), pay(&bob(), 5, 129));
+    h.reject("zero_amount", &alice(), pay(&bob(), 0, 0));
+    h.reject("overdrawn", &alice(), pay(&bob(), u64::MAX, 0));
+}
+
+fn escrows(h: &mut History) {
+    let release_deadline = h.world().now().plus_ms(HOUR_MS);
+    let open = |change: fn(&mut EscrowOpen)| {
+        let mut op = EscrowOpen {
+            task: Hash::ZERO,
+            module: Hash::ZERO,
+            capability: Capabilities::COMPUTE,
+            parts: 2,
+            amount_per_part: Uftns(1),
+            reserve_per_part: Uftns(1),
+            release_deadline,
+        };
+        change(&mut op);
+        Operation::EscrowOpen(op)
+    };
+    h.reject("amount_overflow", &alice(), open(|op| op.amount_per_part = Uftns(u64::MAX)));
+    h.reject("deadline_passed", &alice(), open(|op| op.release_deadline = START));
+    h.reject("deadline_too_far", &alice(), open(|op| op.release_deadline = TimeMs(u64::MAX)));
+    h.reject("bad_capability", &alice(), open(|op| op.capability = Capabilities(0)));
+    h.reject("reserve_short", &alice(), open(|_| ()));
+    let Scene { task, claimed, disputed, .. } = h.scene;
+    let cancel = |escrow| Operation::EscrowCancel(EscrowCancel { escrow });
+    h.reject("unknown_escrow", &alice(), cancel(Hash::ZERO));
+    h.reject("escrow_closed", &alice(), cancel(h.scene.trade.paid));
+    h.reject("not_opener", &bob(), cancel(task));
+    h.reject("already_done", &alice(), cancel(claimed));
+    h.reject("not_drawn", &alice(), Operation::RuleClaim(RuleClaim { escrow: disputed, part: 0, pay: true }));
+    h.reject("quota_short", &alice(), Operation::ReserveQuota(ReserveQuota { escrow: task, units: 51 }));
+    h.reject("no_emergency", &alice(), Operation::DrawQuota(DrawQuota { escrow: task, units: 1 }));
+}
+
+fn receipts(h: &mut History) {
+    let escrow = h.scene.task;
+    let release = |receipt| Operation::EscrowRelease(EscrowRelease { escrow, receipt });
+    let valid = report(1);
+    for (code, report) in [
+        ("wrong_task", TaskReport { task: Hash::ZERO, ..valid }),
+        ("wrong_module", TaskReport { module: Hash::ZERO, ..valid }),
+        ("unknown_part", TaskReport { part: 3, ..valid }),
+        ("part_released", TaskReport { part: 2, ..valid }),
+        ("task_failed", TaskReport { exit_code: 1, ..valid }),
+        ("unknown_agent", TaskReport { agent: AgentId(999), ..valid }),
+        ("wrong_host", TaskReport { host: NodeId(2), ..valid }),
+        ("frozen", TaskReport { agent: AgentId(40), ..valid }),
+        ("bad_agent_signature", TaskReport { agent: AgentId(2), ..valid }),
+        ("intensity_too_low", TaskReport { intensity_mg_per_kwh: 1, ..valid }),
+        ("renewable_not_attested", TaskReport { renewable_ppm: 900_000, ..valid }),
+        ("carbon_mismatch", TaskReport { carbon_ug: 1, ..valid }),
+    ] {
+        h.reject(code, &alice(), release(receipt(h.world(), report)));
+    }
+    let mut altered = receipt(h.world(), valid);
+    altered.report.output = Hash::ZERO;
+    h.reject("bad_host_signature", &alice(), release(altered));
+}
+
+fn market(h: &mut History) {
+    let bid = |auction, salt| Operation::OpenBid(OpenBid { auction, price: Uftns(9_000), carbon_ug: 5, salt });
+    h.reject("unknown", &key(3), bid(Hash::ZERO, SALT));
+    h.reject("too_early", &key(3), bid(h.scene.auction, SALT));
+    h.reject("bid_mismatch", &key(3), bid(h.scene.revealing, Hash::ZERO));
+    let terms = ListingTerms { capability: Some(Capabilities::INFER), ..terms(h.world(), b"new") };
+    let kind = ListingKind::Agent(AgentId(1));
+    h.reject("not_capable", &key(1), Operation::CreateListing(CreateListing { kind, terms }));
+    let listing = h.scene.trade.compute;
+    let place = Operation::PlaceOrder(order(h.world(), listing, None));
+    let review = Operation::ReviewListing(ReviewListing { listing, safety: Safety::Unsafe });
+    h.reject("not_owner", &bob(), Operation::WithdrawListing(WithdrawListing { listing }));
+    h.reject("self_reference", &key(1), place.clone());
+    h.reject("listing_mismatch", &bob(), place.clone());
+    h.reject("missing_role", &bob(), review.clone());
+    h.accept(&key(2), review.clone());
+    h.accept(&key(3), review);
+    h.reject("unsafe_listing", &bob(), place);
+}
+
+fn accounts(h: &mut History) {
+    let keys = vec![key(1).public(); 2].into();
+    h.reject("key_order", &alice(), Operation::RotateKey(RotateKey::Account(KeyPolicy { threshold: 1, keys })));
+    // No point on the curve has y = 2.
+    let off_curve = PublicKey(std::array::from_fn(|index| if index == 0 { 2 } else { 0 }));
+    h.reject("bad_key", &key(1), Operation::RotateKey(RotateKey::Host(off_curve)));
+    h.reject("credits_short", &alice(), Operation::RetireCredits(RetireCredits { amount_ug: 601 }));
+    let hosting = ClaimContribution { kind: Contribution::Hosting, evidence: Hash::ZERO, amount: Uftns(1) };
+    h.reject("paid_by_ledger", &alice(), Operation::ClaimContribution(hosting));
+    let unbond = || Operation::Unbond(Unbond { role: StakeRole::Reviewer, amount: Uftns(1) });
+    h.reject("bond_too_small", &alice(), unbond());
+    (0..16).for_each(|_| h.accept(&bob(), unbond()));
+    h.reject("too_many", &bob(), unbond());
+    let context = h.world().context;
+    let other_chain = mesh30k_ledger::signing::ChainContext { genesis: Hash::ZERO, ..context };
+    h.reject("bad_evidence", &bob(), prove(two_votes(other_chain, 2, 7)));
+    h.reject("unknown_node", &bob(), prove(two_votes(context, 9, 7)));
+    h.accept(&bob(), prove(two_votes(context, 2, 7)));
+    h.reject("jailed", &key(2), Operation::AttestSaving(AttestSaving { evidence: Hash::of(b"saving") }));
+}
+
+/// Alice registers node 5 without a sponsor, so no validator has connected to it.
+fn hosts(h: &mut History) {
+    h.reject("node_missing", &alice(), register(None, agents(50..51)));
+    h.reject("transport_key_taken", &alice(), register(Some(node_registration(1)), vec![]));
+    let unsigned = NodeRegistration { transport_key: key(77).public().0.to_vec(), ..node_registration(5) };
+    h.reject("transport_key_unproven", &alice(), register(Some(unsigned), vec![]));
+    h.accept(&alice(), register(Some(node_registration(5)), vec![]));
+    h.reject("node_exists", &alice(), register(Some(node_registration(6)), vec![]));
+    h.reject("unproven_host", &alice(), register(None, agents(50..59)));
+    let heads = SectorDigests { registry_root: Hash::ZERO, conflicts_head: Hash::ZERO };
+    let period = h.world().now().0 / PERIOD_MS;
+    let anchor =
+        |sector| Operation::AttestSector(AttestSector { sector: SectorId(sector), period, heads, away: [].into() });
+    h.reject("not_voter", &alice(), anchor(0));
+    h.reject("unknown_scope", &alice(), anchor(9));
+    let thaw = Operation::Thaw(Thaw { scope: Scope::Global, reason: "x".into() });
+    h.reject("not_enough_operators", &alice(), thaw.clone());
+    h.reject("not_frozen", &operator(), thaw);
+}
+
+/// Proposal 1 gets no votes, proposal 2 changes parameters, and proposal 3 tries to make node 5 a validator.
+fn proposals(h: &mut History) {
+    let rate_limit = (Parameter::SponsoredPerMinute, 1);
+    h.reject("parameter_bounds", &alice(), propose("a", &[(Parameter::QuorumPpm, 0)]));
+    h.reject("parameter_twice", &alice(), propose("a", &[rate_limit, rate_limit]));
+    h.reject("unknown_proposal", &alice(), vote(2));
+    let upgrade = h.world().signed(&alice(), propose("a", &[rate_limit, (Parameter::ProtocolVersion, 2)]));
+    let outcomes = h.block(1, vec![upgrade, h.world().signed(&bob(), vote(2))]);
+    assert_eq!(outcomes[1].rejection(), Some(&Rejection::VotingNotStarted(ProposalId(2))));
+    h.accept(&alice(), Operation::Bond(Bond { role: StakeRole::Validator, amount: Uftns::ftns(100) }));
+    let kind = ProposalKind::Seat(SeatChange { node: NodeId(5), key: Some(key(55).public()) });
+    h.accept(&alice(), Operation::Propose(Propose { title: "a".into(), kind }));
+    h.reject("too_many_proposals", &alice(), propose("a", &[rate_limit]));
+    h.accept(&alice(), pay(&key(202), 1_000, 0));
+    h.reject("no_voting_power", &key(202), vote(2));
+    h.accept(&alice(), vote(2));
+    h.accept(&alice(), vote(3));
+    h.block(HOUR_MS, vec![]);
+    h.block(HOUR_MS, vec![]);
+}
+
+fn after_the_vote(h: &mut History) {
+    // Only the execution of a proposal can produce this rejection. It is stored with the proposal, so it affects the
+    // state root instead of the outcomes root.
+    let unreachable = Rejection::NodeUnreachable(NodeId(5));
+    assert_eq!(h.failure_reasons(), [FailureReason::NoQuorum, FailureReason::Rejected(unreachable)]);
+    h.rejections.push(unreachable);
+    h.reject("voting_ended", &bob(), vote(2));
+    let join = |world: &World, n| sponsored(world, &key(n), register(Some(node_registration(n)), vec![]), &key(1));
+    assert!(h.block(1, vec![join(h.world(), 6)])[0].is_executed());
+    h.reject_signed("sponsor_limit", join(h.world(), 7));
+    (1..=4).for_each(|n| h.accept(&key(n), Operation::SignalVersion(SignalVersion { version: 2 })));
+    h.reject("control_in_title", &bob(), propose("\u{1b}", &[(Parameter::HoldMarginMs, 1)]));
+}
+
+#[test]
+fn history_triggers_every_rejection() {
+    let triggered: BTreeSet<_> = HISTORY.rejections.iter().map(Rejection::code).collect();
+    let missing: Vec<_> = rejection::codes().iter().filter(|entry| !triggered.contains(entry.code)).collect();
+    assert!(missing.is_empty(), "add a step to the history for each of {missing:?}");
+    assert_eq!(triggered.len(), rejection::codes().len(), "two rejections share a code");
+}
+
+#[test]
+fn roots_are_pinned() {
+    let encodings = HISTORY.rejections.iter().map(|found| format!("{} {}\n", found.code(), hex::encode(encode(found))));
+    insta::assert_snapshot!(format!(
+        "last state root {}\nhash of all roots {}\n\n{}",
+        query::tip(&HISTORY.world().state).unwrap().state_root,
+        Hash::of(&encode(&HISTORY.commitments)),
+        encodings.collect::<String>(),
+    ));
+}
+
+/// Pins the encoded tags of all rejection detail enums. This is needed because the test history triggers only some
+/// variants.
+#[test]
+fn detail_tags_are_pinned() {
+    use rejection::{Done, EvidenceFlaw, Field, Ineligible, Limit, Mismatch, Missing, Owned, SelfAction};
+    let enums = [
+        ("Done", Done::TAGS),
+        ("EvidenceFlaw", EvidenceFlaw::TAGS),
+        ("FailureReason", FailureReason::TAGS),
+        ("Field", Field::TAGS),
+        ("Ineligible", Ineligible::TAGS),
+        ("Limit", Limit::TAGS),
+        ("Mismatch", Mismatch::TAGS),
+        ("Missing", Missing::TAGS),
+        ("Owned", Owned::TAGS),
+        ("SelfAction", SelfAction::TAGS),
+    ];
+    let lines = enums
+        .iter()
+        .flat_map(|(name, tags)| tags.iter().map(move |(tag, variant)| format!("{name} {tag} {variant}\n")));
+    insta::assert_snapshot!(lines.collect::<String>());
+}
+
+#[test]
+fn codes_match_json_and_encoding() {
+    for found in &HISTORY.rejections {
+        let entry = rejection::codes().iter().find(|entry| entry.code == found.code()).unwrap();
+        let (bytes, json) = (encode(found), serde_json::to_value(found).unwrap());
+        assert_eq!((bytes[0], found.severity()), (entry.tag, entry.severity));
+        assert!(json == entry.code || json.get(entry.code).is_some(), "{json}");
+        assert_eq!(decode(&bytes, bytes.len()), Ok(*found));
+        assert_eq!(serde_json::from_value::<Rejection>(json).unwrap(), *found);
+    }
+}
+
+/// Checks the types instead of their values. A `String` field would give the type a destructor, and a `&str` field
+/// would prevent it from implementing `BorshDeserialize`.
+#[test]
+fn outcome_types_cannot_hold_text() {
+    fn can_hold_text<T: BorshDeserialize + 'static>() -> bool {
+        std::mem::needs_drop::<T>()
+    }
+    assert!(can_hold_text::<Option<String>>());
+    assert!(!can_hold_text::<Outcome>());
+    assert!(!can_hold_text::<FailureReason>());
+}
+
+#[test]
+fn hashed_bytes_contain_no_message_text() {
+    let quotes = |bytes: &[u8], message: &str| {
+        message.as_bytes().windows(8).any(|fragment| bytes.windows(8).any(|window| window == fragment))
+    };
+    assert!(quotes(&encode("the quorum was missed"), "turnout was below the quorum"));
+    for &rejection in &HISTORY.rejections {
+        let outcome = Outcome::Rejected { fee: Uftns::ZERO, rejection };
+        assert!(!quotes(&encode(&outcome), &outcome.to_string()), "{outcome}");
+    }
+    for reason in HISTORY.failure_reasons() {
+        let message = reason.to_string();
+        assert!(!HISTORY.world().state.entries().any(|(_, value)| quotes(value, &message)), "{message}");
+    }
+}

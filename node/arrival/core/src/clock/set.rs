@@ -1,0 +1,164 @@
+//! Combined estimate of one remote clock (the child) across all time sources.
+
+use std::collections::BTreeMap;
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::time::MeshTimeUs;
+
+use super::exchange::{Exchange, SampleError};
+use super::host::HostClock;
+use super::link::{ClockEstimate, ClockLink, RHO_UNFITTED_PPM};
+use super::parent_check::ParentClockSample;
+use super::vote::{OffsetVote, vote, weighted_mean};
+
+/// Maximum number of time sources per child. Three are normally used, or five if cluster leads are untrusted. At the
+/// limit, a new source replaces the one with the fewest exchanges.
+pub const MAX_TIME_SOURCES: usize = 5;
+
+/// Age at which a report from the time service expires.
+const MAX_HOST_AGE_US: i64 = 60_000_000;
+/// Typical error of a time service, as a fraction of its error bound. The value assumes typical asymmetry on the
+/// service's network path.
+const SIGMA_OF_BOUND: f64 = 0.1;
+
+/// Holds one [`ClockLink`] per time source and combines their estimates by vote.
+#[derive(Clone, Debug, Default)]
+pub struct ClockSet {
+    links: BTreeMap<NodeId, ClockLink>,
+    host: Option<(MeshTimeUs, HostClock)>,
+    parent_error_us: f64,
+}
+
+impl ClockSet {
+    /// Creates an empty set.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Records an exchange for the time source `anchor`. The parent's clock must have been synchronised to `anchor`
+    /// during the exchange.
+    ///
+    /// # Errors
+    /// Returns the reason if the exchange is rejected.
+    pub fn record(&mut self, anchor: NodeId, exchange: Exchange) -> Result<(), SampleError> {
+        if !self.links.contains_key(&anchor) && self.links.len() >= MAX_TIME_SOURCES {
+            let weakest = self.links.iter().min_by_key(|(_, link)| link.len()).map(|(id, _)| *id);
+            if let Some(id) = weakest {
+                self.links.remove(&id);
+            }
+        }
+        self.links.entry(anchor).or_default().record(exchange)
+    }
+
+    /// Records a report from the child's own time service, received at `now`. A report that is too imprecise is
+    /// discarded and clears the previous one.
+    pub fn record_host(&mut self, now: MeshTimeUs, says: HostClock) {
+        let Some(says) = says.checked() else {
+            self.host = None;
+            return;
+        };
+        self.host = Some((now, says));
+        let own_us = says.offset_us as f64 - self.parent_error_us;
+        for link in self.links.values_mut() {
+            link.on_time_service_report(now, own_us, f64::from(says.bound_us));
+        }
+    }
+
+    /// Shifts all stored measurements after the parent's clock was corrected by `by_us`.
+    pub fn correct(&mut self, by_us: i64) {
+        self.links.values_mut().for_each(|link| link.correct(by_us));
+        if let Some((heard, _)) = &mut self.host {
+            *heard = heard.plus_us(by_us);
+        }
+    }
+
+    /// Returns `true` if a recent exchange contradicts the estimate. The caller should measure again soon.
+    #[must_use]
+    pub fn is_in_doubt(&self) -> bool {
+        self.links.values().any(|link| link.suspect().is_some())
+    }
+
+    /// Sets the parent's own clock error, as estimated from its children (see [`super::check_parent_clock`]).
+    pub fn set_parent_error(&mut self, error_us: f64) {
+        self.parent_error_us = if error_us.is_finite() { error_us } else { 0.0 };
+    }
+
+    /// Returns this child's measurement of its parent's clock error.
+    #[must_use]
+    pub fn parent_clock_sample(&self, now: MeshTimeUs) -> Option<ParentClockSample> {
+        let agreed = self.voted_estimate(now)?;
+        let (offset_us, bound_us) = self.host_offset(&agreed, now)?;
+        Some(ParentClockSample { error_us: offset_us - agreed.offset_us, sigma_us: agreed.sigma_us, bound_us })
+    }
+
+    /// Returns the combined estimate at `now`, relative to the parent's time.
+    ///
+    /// The method averages two offsets: one from the time sources and one from the child's own time service. If their
+    /// error intervals do not overlap, it ignores the time service, which may be stuck.
+    #[must_use]
+    pub fn estimate(&self, now: MeshTimeUs) -> Option<ClockEstimate> {
+        let agreed = self.voted_estimate(now)?;
+        let Some((offset_us, bound_us)) = self.host_offset(&agreed, now) else { return Some(agreed) };
+        let own = OffsetVote {
+            offset_us: offset_us - self.parent_error_us,
+            bound_us,
+            // Root distance is half the round trip plus dispersion.
+            delay_min_us: 2.0 * bound_us,
+        };
+        let anchors =
+            OffsetVote { offset_us: agreed.offset_us, bound_us: agreed.bound_us, delay_min_us: agreed.delay_min_us };
+        if (own.offset_us - anchors.offset_us).abs() > own.bound_us + anchors.bound_us {
+            return Some(agreed);
+        }
+        let offset_us = weighted_mean([&anchors, &own].into_iter())?;
+        let shift = |v: &OffsetVote| (v.offset_us - offset_us).abs();
+        Some(ClockEstimate {
+            offset_us,
+            bound_us: (anchors.bound_us + shift(&anchors)).min(own.bound_us + shift(&own)),
+            sigma_us: agreed.sigma_us.min(SIGMA_OF_BOUND * bound_us),
+            ..agreed
+        })
+    }
+
+    /// Returns the time service's offset and error bound, extrapolated to `now`, or `None` if its report has expired.
+    fn host_offset(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<(f64, f64)> {
+        let (heard, says) = self.host?;
+        let age_us = now.since_us(heard);
+        if !(0..=MAX_HOST_AGE_US).contains(&age_us) {
+            return None;
+        }
+        let age_s = age_us as f64 / 1e6;
+        Some((says.offset_us as f64 + agreed.skew_ppm * age_s, f64::from(says.bound_us) + RHO_UNFITTED_PPM * age_s))
+    }
+
+    /// Combines the estimates of all time sources with Marzullo's algorithm. To obtain the error bound, it adds each
+    /// agreeing source's bound to its distance from the mean offset, and takes the smallest sum.
+    fn voted_estimate(&self, now: MeshTimeUs) -> Option<ClockEstimate> {
+        if self.links.len() == 1 {
+            return self.links.values().next()?.estimate(now);
+        }
+        let estimates: Vec<ClockEstimate> = self.links.values().filter_map(|l| l.estimate(now)).collect();
+        let votes: Vec<OffsetVote> = estimates
+            .iter()
+            .map(|e| OffsetVote { offset_us: e.offset_us, bound_us: e.bound_us, delay_min_us: e.delay_min_us })
+            .collect();
+        let verdict = vote(&votes)?;
+        let agreeing: Vec<&ClockEstimate> = verdict.agreeing.iter().filter_map(|i| estimates.get(*i)).collect();
+        let nearest = agreeing.iter().min_by(|a, b| a.delay_min_us.total_cmp(&b.delay_min_us))?;
+        let shift = |e: &&ClockEstimate| (e.offset_us - verdict.offset_us).abs();
+        Some(ClockEstimate {
+            offset_us: verdict.offset_us,
+            bound_us: agreeing.iter().map(|e| e.bound_us + shift(e)).fold(f64::MAX, f64::min),
+            sigma_us: nearest.sigma_us.max(shift(nearest)),
+            samples: agreeing.iter().map(|e| e.samples).max().unwrap_or(0),
+            ..**nearest
+        })
+    }
+
+    /// Returns the link for one time source.
+    #[must_use]
+    pub fn link(&self, anchor: NodeId) -> Option<&ClockLink> {
+        self.links.get(&anchor)
+    }
+}

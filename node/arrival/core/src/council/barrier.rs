@@ -1,0 +1,306 @@
+//! The host-side barrier: holds the answers of attached programs until the target time T.
+
+use std::collections::BTreeMap;
+
+use mesh30k_ledger::types::{AgentId, Hash, NodeId};
+use mesh30k_types::time::MeshTimeUs;
+
+use super::history::History;
+use super::message::{Absence, ToConvener};
+use super::motion::{GRACE_US, MAX_ANSWER_BYTES, MAX_LEAD_US};
+use super::transcript::{Commitment, Statement, event_digest, list_digest};
+use crate::event::{Event, EventId};
+
+/// The host cues a program to act this long before T, so that the program has time to wake on a busy
+/// machine. The action cannot be cancelled after that.
+const CUE_US: i64 = 100_000;
+/// Maximum number of participants per host. A finished participant still counts until its target time.
+const MAX_PARTICIPANTS: usize = 1_024;
+
+/// Identifies one attached agent's participation in one event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ParticipantId {
+    pub event: EventId,
+    pub agent: AgentId,
+}
+
+/// An action that the host must perform for the barrier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BarrierAction {
+    SendToConvener {
+        convener: NodeId,
+        message: ToConvener,
+    },
+    /// Sign the statement and send it to the convener.
+    Reveal {
+        convener: NodeId,
+        event: EventId,
+        statement: Statement,
+    },
+    /// Mark the agent as ARMED, because its program has finished its work. Applies to ordinary events, not to councils.
+    Arm(ParticipantId),
+    /// Allow the program to act at the target time.
+    Cue {
+        participant: ParticipantId,
+        target: MeshTimeUs,
+    },
+    /// Stop the program without letting it act.
+    Stop(ParticipantId),
+}
+
+/// Error returned when a program's answer is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadyError {
+    #[error("the event no longer accepts answers")]
+    Over,
+    #[error("this agent has already answered, and an answer can't be changed")]
+    Changed,
+}
+
+#[derive(Debug)]
+struct Participant {
+    name: String,
+    /// The council's convener, or `None` if the event is not a council.
+    convener: Option<NodeId>,
+    digest: Hash,
+    offered: MeshTimeUs,
+    target: MeshTimeUs,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Working,
+    Held(Held),
+    /// The participation has ended. The entry is kept until the target time, so that a replayed event cannot restart
+    /// the program.
+    Over,
+}
+
+#[derive(Debug)]
+struct Held {
+    answer: String,
+    salt: Hash,
+    ready: MeshTimeUs,
+    /// Digest of the final commitment list. Set only if the list includes this answer.
+    list: Option<Hash>,
+    is_cued: bool,
+}
+
+/// Sans-IO state machine that holds the answers of attached programs until the target time. Each host has one.
+#[derive(Debug, Default)]
+pub struct Barrier {
+    participants: BTreeMap<ParticipantId, Participant>,
+    histories: BTreeMap<AgentId, History>,
+}
+
+impl Barrier {
+    /// Returns the time to allow for an agent's answer. `work_us` is a high quantile of the agent's past processing
+    /// times.
+    #[must_use]
+    pub fn needs_us(&self, agent: AgentId, work_us: i64) -> i64 {
+        self.histories.get(&agent).unwrap_or(&History::default()).needs_us(work_us)
+    }
+
+    /// Registers an agent as a participant in an event. Returns `true` if its program must be started, or `false` if it
+    /// is already registered.
+    ///
+    /// Events convened by this host (`is_own`) have a higher rate limit.
+    ///
+    /// # Errors
+    /// Returns the reason why the agent cannot take part.
+    pub fn register(
+        &mut self,
+        now: MeshTimeUs,
+        event: &Event,
+        (agent, name): (AgentId, &str),
+        convener: Option<NodeId>,
+        is_own: bool,
+    ) -> Result<bool, Absence> {
+        let id = ParticipantId { event: event.id, agent };
+        if self.participants.contains_key(&id) {
+            return Ok(false);
+        }
+        if self.participants.len() >= MAX_PARTICIPANTS || !(1..=MAX_LEAD_US).contains(&event.target.since_us(now)) {
+            return Err(Absence::Busy);
+        }
+        if !self.histories.entry(agent).or_default().spend(now, is_own) {
+            return Err(Absence::OverBudget);
+        }
+        let (name, digest) = (name.to_owned(), event_digest(event));
+        self.participants.insert(
+            id,
+            Participant { name, convener, digest, offered: now, target: event.target, state: State::Working },
+        );
+        Ok(true)
+    }
+
+    /// Accepts a program's answer. `salt` must be random and secret.
+    ///
+    /// # Errors
+    /// Fails if the answer is late or the program has already answered.
+    pub fn on_ready(
+        &mut self,
+        now: MeshTimeUs,
+        id: ParticipantId,
+        answer: String,
+        salt: Hash,
+    ) -> Result<Vec<BarrierAction>, ReadyError> {
+        let participant =
+            self.participants.get_mut(&id).filter(|participant| now < participant.target).ok_or(ReadyError::Over)?;
+        match participant.state {
+            State::Working if answer.len() > MAX_ANSWER_BYTES => {
+                return Ok(participant.mark_absent(id, Absence::TooLong));
+            }
+            State::Working => {}
+            State::Held(_) => return Err(ReadyError::Changed),
+            State::Over => return Err(ReadyError::Over),
+        }
+        self.histories.entry(id.agent).or_default().stopped_after_us = 0;
+        let commitment = Commitment::to(participant.digest, id.agent, salt, &answer);
+        participant.state = State::Held(Held { answer, salt, ready: now, list: None, is_cued: false });
+        let commit = |convener| BarrierAction::SendToConvener {
+            convener,
+            message: ToConvener::Commit { event: id.event, commitment },
+        };
+        Ok(vec![participant.convener.map_or(BarrierAction::Arm(id), commit)])
+    }
+
+    /// Marks participants as absent, for example because the program failed or the agent is frozen. The predicate
+    /// `meant` selects the participants.
+    pub fn mark_absent(&mut self, why: Absence, meant: impl Fn(ParticipantId) -> bool) -> Vec<BarrierAction> {
+        self.participants
+            .iter_mut()
+            .filter(|(id, _)| meant(**id))
+            .flat_map(|(id, participant)| participant.mark_absent(*id, why))
+            .collect()
+    }
+
+    /// Cancels the participants selected by the predicate `meant`. Council members are not affected.
+    pub fn cancel(&mut self, meant: impl Fn(ParticipantId) -> bool) -> Vec<BarrierAction> {
+        let participants =
+            self.participants.iter_mut().filter(|(id, participant)| participant.convener.is_none() && meant(**id));
+        participants.filter_map(|(id, participant)| participant.stop(*id)).collect()
+    }
+
+    /// Handles the final commitment list from the convener. Later lists are ignored. An answer is revealed only if its
+    /// commitment is in the list.
+    pub fn on_close(
+        &mut self,
+        now: MeshTimeUs,
+        from: NodeId,
+        event: EventId,
+        list: &[Commitment],
+    ) -> Vec<BarrierAction> {
+        let mut actions = Vec::new();
+        for (id, participant) in self
+            .participants
+            .iter_mut()
+            .filter(|(id, participant)| id.event == event && participant.convener == Some(from))
+        {
+            match &mut participant.state {
+                State::Held(held) if held.list.is_some() => {}
+                State::Held(held)
+                    if list.contains(&Commitment::to(participant.digest, id.agent, held.salt, &held.answer)) =>
+                {
+                    held.list = Some(list_digest(participant.digest, list));
+                }
+                _ => actions.extend(participant.miss(now, *id, &mut self.histories)),
+            }
+        }
+        actions
+    }
+
+    /// Runs the due timers. The callback `holds` returns whether an agent may still release its result. It is not
+    /// called for councils.
+    pub fn poll(&mut self, now: MeshTimeUs, holds: impl Fn(ParticipantId) -> bool) -> Vec<BarrierAction> {
+        let mut actions = Vec::new();
+        for (id, participant) in
+            self.participants.iter_mut().filter(|(_, participant)| participant.next_wakeup() <= now)
+        {
+            let may_release = match &participant.state {
+                State::Held(held) => {
+                    held.is_cued || held.list.is_some() || participant.convener.is_none() && holds(*id)
+                }
+                State::Working | State::Over => false,
+            };
+            if may_release {
+                actions.extend(participant.release(now, *id));
+            } else {
+                actions.extend(participant.miss(now, *id, &mut self.histories));
+            }
+        }
+        self.participants
+            .retain(|_, participant| now < participant.target || !matches!(participant.state, State::Over));
+        actions
+    }
+
+    /// Returns whether the barrier still tracks this participant.
+    #[must_use]
+    pub fn contains(&self, participant: ParticipantId) -> bool {
+        self.participants.contains_key(&participant)
+    }
+
+    #[must_use]
+    pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
+        self.participants.values().map(Participant::next_wakeup).min()
+    }
+}
+
+impl Participant {
+    fn next_wakeup(&self) -> MeshTimeUs {
+        match &self.state {
+            State::Held(held) if self.convener.is_some() && held.list.is_none() => self.target.plus_us(GRACE_US),
+            State::Held(held) if !held.is_cued => self.target.minus_us(CUE_US),
+            State::Working | State::Held(_) | State::Over => self.target,
+        }
+    }
+
+    /// Cues the program to act and, at T, reveals its answer. An answer may be late, but a side effect must not be
+    /// (ADR 0007).
+    fn release(&mut self, now: MeshTimeUs, id: ParticipantId) -> Vec<BarrierAction> {
+        let State::Held(held) = &mut self.state else { return Vec::new() };
+        let mut actions = Vec::new();
+        if !std::mem::replace(&mut held.is_cued, true) {
+            let cue = BarrierAction::Cue { participant: id, target: self.target };
+            actions.push(if now < self.target { cue } else { BarrierAction::Stop(id) });
+        }
+        if now >= self.target
+            && let State::Held(Held { answer, salt, ready, list, .. }) = std::mem::replace(&mut self.state, State::Over)
+            && let Some((convener, list)) = self.convener.zip(list)
+        {
+            let statement =
+                Statement { agent: id.agent, name: self.name.clone(), answer, salt, list, ready, revealed: now };
+            actions.push(BarrierAction::Reveal { convener, event: id.event, statement });
+        }
+        actions
+    }
+
+    /// Stops a participant that missed its deadline. If the program is still working, records the elapsed time so that
+    /// the program is allowed more time in the next event.
+    fn miss(
+        &mut self,
+        now: MeshTimeUs,
+        id: ParticipantId,
+        histories: &mut BTreeMap<AgentId, History>,
+    ) -> Option<BarrierAction> {
+        if matches!(self.state, State::Working) {
+            histories.entry(id.agent).or_default().stopped_after_us = now.since_us(self.offered);
+        }
+        self.stop(id)
+    }
+
+    fn mark_absent(&mut self, id: ParticipantId, why: Absence) -> Vec<BarrierAction> {
+        let message = ToConvener::Absent { event: id.event, agent: id.agent, why };
+        let convener = self.convener.filter(|_| matches!(self.state, State::Working));
+        self.stop(id)
+            .into_iter()
+            .chain(convener.map(|convener| BarrierAction::SendToConvener { convener, message }))
+            .collect()
+    }
+
+    fn stop(&mut self, id: ParticipantId) -> Option<BarrierAction> {
+        let was_over = matches!(std::mem::replace(&mut self.state, State::Over), State::Over);
+        (!was_over).then_some(BarrierAction::Stop(id))
+    }
+}

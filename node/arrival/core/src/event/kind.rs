@@ -1,0 +1,107 @@
+//! User-facing event kinds (cascade, gather, broadcast and ask), and their mapping to the [`Verb`] in a signed event.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::Scope;
+use mesh30k_types::time::TimeUs;
+
+use super::{ClassSet, Event, EventId, Reach, Strategy, Verb};
+
+/// Default interval between the target time and the summary deadline.
+pub const SUMMARY_AFTER: Duration = Duration::from_millis(1_200);
+/// Late answers are accepted for this long after the target time. They lead to a corrected summary.
+const TTL_MS: u32 = 6_000;
+
+/// The purpose of an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventKind {
+    /// All selected agents act at the target time.
+    Cascade,
+    /// All selected agents process the input and answer at the target time. The result counts the answers within a
+    /// window around that time.
+    Gather,
+    /// All selected agents receive a message at the target time and confirm its digest.
+    Broadcast,
+    /// All selected agents answer a question at the target time.
+    Ask,
+}
+
+/// Error returned when a string is not an event kind.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown event kind {0:?}; expected cascade, gather, broadcast or ask")]
+pub struct EventKindError(String);
+
+impl EventKind {
+    /// Returns the verb that represents this kind on the wire.
+    #[must_use]
+    pub const fn verb(self) -> Verb {
+        match self {
+            Self::Cascade => Verb::Act,
+            Self::Gather => Verb::Orient,
+            Self::Broadcast => Verb::Record,
+            Self::Ask => Verb::Observe,
+        }
+    }
+
+    /// Builds an unsigned event of this kind for `target`. `nonce` must be random. Sign the result with an operator
+    /// key.
+    #[must_use]
+    pub fn event(self, strategy: Strategy, target: TimeUs, payload: Vec<u8>, nonce: &[u8; 32]) -> Event {
+        Event {
+            id: EventId::new(target, nonce),
+            origin: PublicKey([0; 32]),
+            target,
+            strategy,
+            effects: false,
+            kind: self.verb(),
+            weight_milli: 0,
+            payload,
+            classes: ClassSet::MACHINES,
+            capabilities: 0,
+            priority: 1,
+            deadline: target.plus_us(i64::try_from(SUMMARY_AFTER.as_micros()).unwrap_or(i64::MAX)),
+            ttl_ms: TTL_MS,
+            scope: Scope::Global,
+            agents: Vec::new(),
+            reach: Reach::Agents,
+        }
+    }
+}
+
+impl fmt::Display for EventKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Cascade => "cascade",
+            Self::Gather => "gather",
+            Self::Broadcast => "broadcast",
+            Self::Ask => "ask",
+        })
+    }
+}
+
+impl FromStr for EventKind {
+    type Err = EventKindError;
+
+    fn from_str(text: &str) -> Result<Self, EventKindError> {
+        [Self::Cascade, Self::Gather, Self::Broadcast, Self::Ask]
+            .into_iter()
+            .find(|kind| kind.to_string() == text)
+            .ok_or_else(|| EventKindError(text.chars().take(40).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kind_round_trips_through_string() {
+        for kind in [EventKind::Cascade, EventKind::Gather, EventKind::Broadcast, EventKind::Ask] {
+            assert_eq!(kind.to_string().parse(), Ok(kind));
+        }
+        assert!("shout".parse::<EventKind>().is_err());
+    }
+}

@@ -1,0 +1,84 @@
+//! The event tree: sans-IO state machines that make many agents act at the same instant.
+//!
+//! Agents differ in network delay, processing time and clock offset. An [`Event`] names a target time T and a set of
+//! agents. With [`Strategy::Hold`], each agent starts work early, holds its result and releases it at T on its own
+//! clock. Latency jitter then only changes how long an agent waits, not when it acts.
+//! `docs/concepts/arrival-synchronisation.md` explains the algorithms.
+//!
+//! A *slot* is the work of one enrolled agent (the primary) in one event. If the primary is late, a standby may do that
+//! work instead.
+//!
+//! # Main types
+//!
+//! - [`ParentMachine`]: the orchestrator (parent of all sectors) or a sector coordinator (parent of its cluster leads).
+//! - [`LeadMachine`]: a cluster lead. It estimates each agent's clock and delays, schedules prepare messages and
+//!   dispatches standbys.
+//! - [`AgentSlot`]: one agent's progress in one event, from RECEIVED through ARMED to RELEASED.
+//!
+//! # Data flow
+//!
+//! A [`SignedEvent`] travels from the orchestrator through the coordinators and cluster leads to the agents' hosts. The
+//! upper levels forward it immediately, and only the cluster leads schedule their messages. Results travel back as an
+//! [`AggregatedAck`] per subtree. Each subtree also sends a periodic [`LeadTimeReport`], from which [`plan()`] computes
+//! the earliest feasible T.
+//!
+//! # Invariants
+//!
+//! - An agent releases a result at most once. With the hold strategy, it never does so before T on its own clock.
+//! - If the event has side effects, a primary and its standby never both release, and an agent that was armed after T
+//!   does not release.
+//! - An event never waits for an agent. Rates count all agents enrolled at dispatch, including dead and frozen ones.
+
+mod aggregate;
+mod agreement;
+mod cascade;
+mod gather;
+mod hedge;
+mod hop_delays;
+mod id;
+mod kind;
+mod lead;
+mod lead_time_report;
+mod message;
+mod miss;
+mod params;
+mod parent;
+mod pipeline;
+mod plan;
+mod progress;
+mod question;
+mod sample;
+mod session;
+mod slot;
+mod spec;
+
+pub use aggregate::{AggregatedAck, ConflictReport, MAX_CONFLICTS, Slowest, StateCounts, Tally};
+pub use agreement::Agreement;
+pub use cascade::{Cascade, CascadeForm, CascadeNext, CascadeStep, StepResult};
+pub use gather::{Advice, DEFAULT_READY_PPM, DEFAULT_WINDOW_US, GatherError, GatherOutcome, GatherRequest};
+pub use hedge::{HedgeBudget, HedgeInputs, HedgePlan, hedge_plan};
+pub use id::{EventId, EventIdError};
+pub use kind::{EventKind, EventKindError, SUMMARY_AFTER};
+pub use lead::{AgentLink, AgentView, AnswerFault, LeadAction, LeadCounters, LeadMachine, MAX_AGENTS};
+pub use lead_time_report::{ClassLeadTime, HIT_GRID_MS, LeadTimeReport};
+pub use message::{
+    ARMED_ROUND_US, AgentAnswer, AnswerBody, ConflictKind, DownMessage, HostMessage, HostPrepare, HostReply, MAX_BATCH,
+    Prepare, PrepareEntry, Probe, RightCommand, SlotRight, SlotRights, UpMessage,
+};
+pub use miss::{MissCause, miss_cause};
+pub use params::ArrivalParams;
+pub use parent::{Enrolment, MAX_CHILDREN, MAX_RUNS, ParentAction, ParentCounters, ParentMachine};
+pub use pipeline::{FIRST_GATHER_US, MAX_STAGES, Pipeline, PipelineError, PipelineNext, gathered_text};
+pub use plan::{ALL_AGENTS_PPM, DEFAULT_CONFIDENCE_PPM, Plan, PlanError, PlanInputs, plan};
+pub use progress::is_decided;
+pub use question::{QuestionKind, UnknownQuestion};
+pub use sample::sample;
+pub use session::Session;
+pub use slot::{AgentSlot, Release, SlotState};
+pub use spec::{
+    CLASSES, ClassSet, Event, InvalidEvent, MAX_AHEAD_US, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN, MAX_WEIGHT_MILLI, Reach,
+    SignedEvent, Strategy, Verb, class_index,
+};
+
+/// A prediction counts as accurate if the measured time is within this distance of the predicted median.
+pub const PREDICTED_WITHIN_US: f64 = 50_000.0;

@@ -1,0 +1,297 @@
+//! Event definition: the action, its target time, the selected agents and the creator's signature.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec;
+use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
+use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, Scope};
+use mesh30k_types::time::MeshTimeUs;
+use mesh30k_types::wire::context_digest;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::id::EventId;
+use super::session::Session;
+
+/// Maximum payload size of an event, in bytes. Larger data travels as a blob that the payload references by hash.
+pub const MAX_PAYLOAD_LEN: usize = 64 * 1024;
+/// Maximum value of [`Event::weight_milli`].
+pub const MAX_WEIGHT_MILLI: u32 = 1_000_000;
+/// Maximum time by which an event can be scheduled in advance, in microseconds (one day).
+pub const MAX_AHEAD_US: i64 = 24 * 3_600 * 1_000_000;
+
+/// Maximum number of agents that an event may list by id. Select larger sets by scope, class and capabilities.
+pub const MAX_NAMED_AGENTS: usize = 4_096;
+
+/// The method for making agents act at the target time T.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub enum Strategy {
+    /// Prepare early, then release at the target time on the agent's own clock.
+    Hold,
+    /// Send the event one median latency before the target time, and release as soon as the work is done.
+    Throw,
+    /// Do not synchronise. The target time is the send time, and each agent answers as soon as it can.
+    AtOnce,
+}
+
+/// The category of an event, used for filtering and auditing. It grants no permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub enum Verb {
+    Observe,
+    Orient,
+    Decide,
+    Act,
+    Record,
+    Sync,
+}
+
+/// The lowest tree level that an event reaches.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+pub enum Reach {
+    /// The event reaches the agents.
+    #[default]
+    Agents,
+    /// The event stops at the cluster leads, which report how many of their agents are available.
+    Clusters,
+    /// The event stops at the sector coordinators. They count an agent as available if its cluster has reported
+    /// recently.
+    Sectors,
+}
+
+/// A set of agent classes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct ClassSet(pub u8);
+
+impl ClassSet {
+    /// All classes except humans. This is the default for a cascade.
+    pub const MACHINES: Self = Self(0b01_1111);
+    /// Every class.
+    pub const ALL: Self = Self(0b11_1111);
+
+    /// Creates a set of the given classes.
+    #[must_use]
+    pub fn of(classes: &[AgentClass]) -> Self {
+        Self(classes.iter().fold(0, |bits, class| bits | bit(*class)))
+    }
+
+    /// Returns whether the set contains `class`.
+    #[must_use]
+    pub fn contains(self, class: AgentClass) -> bool {
+        self.0 & bit(class) != 0
+    }
+}
+
+fn bit(class: AgentClass) -> u8 {
+    1_u8.checked_shl(u32::try_from(class_index(class)).unwrap_or(0)).unwrap_or(0)
+}
+
+/// All classes, in the order of [`class_index`].
+pub const CLASSES: [AgentClass; 6] =
+    [AgentClass::A, AgentClass::B, AgentClass::C, AgentClass::D, AgentClass::E, AgentClass::F];
+
+/// Returns the index of a class in all per-class tables.
+#[must_use]
+pub const fn class_index(class: AgentClass) -> usize {
+    match class {
+        AgentClass::A => 0,
+        AgentClass::B => 1,
+        AgentClass::C => 2,
+        AgentClass::D => 3,
+        AgentClass::E => 4,
+        AgentClass::F => 5,
+    }
+}
+
+/// An unsigned request for a set of agents to act at the same instant.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct Event {
+    pub id: EventId,
+    /// The public key that signs the event.
+    pub origin: PublicKey,
+    /// The target time T at which agents release their results.
+    pub target: MeshTimeUs,
+    pub strategy: Strategy,
+    /// Whether a release has side effects beyond the answer. If so, an agent does not release unless it is ARMED by the
+    /// target time.
+    pub effects: bool,
+    pub kind: Verb,
+    /// Weight of the work, in thousandths. Each 1,000 adds half of the base processing time.
+    pub weight_milli: u32,
+    /// The input for the agents.
+    pub payload: Vec<u8>,
+    pub classes: ClassSet,
+    /// Bit mask of the capabilities required of each agent.
+    pub capabilities: u64,
+    /// Priority, from 0 (background) to 3 (urgent).
+    pub priority: u8,
+    /// Time by which the event's creator needs the summary.
+    pub deadline: MeshTimeUs,
+    /// How long late answers are accepted after the target time, in milliseconds. They lead to a corrected summary.
+    pub ttl_ms: u32,
+    /// The part of the mesh that the event targets.
+    pub scope: Scope,
+    /// Restricts the event to these agents within `scope`, in ascending order. An empty list selects all agents in the
+    /// scope.
+    pub agents: Vec<AgentId>,
+    /// The lowest tree level that the event reaches.
+    pub reach: Reach,
+}
+
+/// Error returned when an event fails validation.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum InvalidEvent {
+    /// A field exceeds its limit.
+    #[error("event {field} is {value}, the limit is {limit}")]
+    Limit { field: &'static str, value: u64, limit: u64 },
+    /// The payload is too large.
+    #[error(
+        "event payload has {bytes} bytes, the limit is {limit}; store larger data as a blob and reference it by hash"
+    )]
+    PayloadTooLarge { bytes: u64, limit: u64 },
+    /// No class is selected.
+    #[error("event selects no agent class")]
+    NoClasses,
+    /// The summary deadline is before the target time.
+    #[error("event deadline {deadline} is before its target {target}")]
+    DeadlineBeforeTarget { deadline: MeshTimeUs, target: MeshTimeUs },
+    /// The named agents are not in ascending order or contain a duplicate.
+    #[error("event agents must be listed in ascending order; agent {0} is duplicated or out of order")]
+    AgentsOutOfOrder(AgentId),
+    /// The event is signed for another chain.
+    #[error("event is for chain {found}, this is chain {expected}")]
+    ForeignChain {
+        /// Digest of the event's chain.
+        found: Hash,
+        expected: Hash,
+    },
+    /// The signing session expires before the target time.
+    #[error("event session ended at {expires}, before the event's target {target}; open a new session")]
+    SessionExpired { expires: MeshTimeUs, target: MeshTimeUs },
+    /// The session's signature is invalid, or the session was issued for a key other than the event's signer.
+    #[error("event session of operator {0} has an invalid signature or was issued for a different key")]
+    ForgedSession(PublicKey),
+    /// The signing key is not authorised to start events.
+    #[error("event origin {0} is not an operator of this network")]
+    NotAnOperator(PublicKey),
+    /// The signature is invalid.
+    #[error("event signature is not valid for its origin key")]
+    Signature,
+}
+
+impl Event {
+    /// Validates every field.
+    ///
+    /// # Errors
+    /// Returns an error for the first invalid field.
+    pub fn check(&self) -> Result<(), InvalidEvent> {
+        if self.payload.len() > MAX_PAYLOAD_LEN {
+            let (bytes, limit) = (self.payload.len() as u64, MAX_PAYLOAD_LEN as u64);
+            return Err(InvalidEvent::PayloadTooLarge { bytes, limit });
+        }
+        let limits = [
+            ("weight", u64::from(self.weight_milli), u64::from(MAX_WEIGHT_MILLI)),
+            ("priority", u64::from(self.priority), 3),
+            ("classes", u64::from(self.classes.0), u64::from(ClassSet::ALL.0)),
+            ("ttl_ms", u64::from(self.ttl_ms), 3_600_000),
+            ("number of named agents", self.agents.len() as u64, MAX_NAMED_AGENTS as u64),
+        ];
+        for (field, value, limit) in limits {
+            if value > limit {
+                return Err(InvalidEvent::Limit { field, value, limit });
+            }
+        }
+        if self.classes.0 == 0 {
+            return Err(InvalidEvent::NoClasses);
+        }
+        let pairs = self.agents.iter().zip(self.agents.iter().skip(1));
+        if let Some((_, agent)) = pairs.into_iter().find(|(before, after)| before >= after) {
+            return Err(InvalidEvent::AgentsOutOfOrder(*agent));
+        }
+        if self.deadline < self.target {
+            return Err(InvalidEvent::DeadlineBeforeTarget { deadline: self.deadline, target: self.target });
+        }
+        Ok(())
+    }
+
+    /// Returns whether the event selects an agent with this id, class, capabilities and cluster.
+    #[must_use]
+    pub fn selects(&self, agent: AgentId, class: AgentClass, capabilities: u64, cluster: ClusterId) -> bool {
+        self.scope.covers(agent, cluster)
+            && self.classes.contains(class)
+            && capabilities & self.capabilities == self.capabilities
+            && (self.agents.is_empty() || self.agents.binary_search(&agent).is_ok())
+    }
+
+    /// Returns whether the event is passed on to attached programs. This requires a cascade or broadcast with the hold
+    /// strategy and an explicit list of agent ids.
+    #[must_use]
+    pub fn reaches_programs(&self) -> bool {
+        self.strategy == Strategy::Hold && matches!(self.kind, Verb::Act | Verb::Record) && !self.agents.is_empty()
+    }
+
+    /// Returns the event's expiry time. Answers after this time no longer change the summary.
+    #[must_use]
+    pub fn expires(&self) -> MeshTimeUs {
+        self.target.plus_us(i64::from(self.ttl_ms).saturating_mul(1_000)).max(self.deadline)
+    }
+
+    /// Sets `origin` to the public key of `key` and signs the event.
+    #[must_use]
+    pub fn sign(self, context: &ChainContext, key: &SecretKey) -> SignedEvent {
+        self.sign_in(context, key, None)
+    }
+
+    /// Signs the event with a session key. `session` is the operator's authorisation for that key.
+    #[must_use]
+    pub fn sign_by_session(self, context: &ChainContext, key: &SecretKey, session: Session) -> SignedEvent {
+        self.sign_in(context, key, Some(Box::new(session)))
+    }
+
+    fn sign_in(mut self, context: &ChainContext, key: &SecretKey, session: Option<Box<Session>>) -> SignedEvent {
+        self.origin = key.public();
+        let signature = key.sign(signing_hash(Domain::Event, context, &codec::encode(&self)).as_bytes());
+        SignedEvent { chain: context_digest(context), session, event: self, signature }
+    }
+}
+
+/// An event with its creator's signature. Every hop verifies it before acting on it.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct SignedEvent {
+    /// Digest of the event's chain. It serves only to give a clear error if the event belongs to another chain.
+    pub chain: Hash,
+    /// The session that authorises the signing key, or `None` if an operator key signed directly.
+    pub session: Option<Box<Session>>,
+    pub event: Event,
+    /// The signature of `origin` over the canonical bytes, in [`Domain::Event`].
+    pub signature: Signature,
+}
+
+impl SignedEvent {
+    /// Verifies the event, cheapest checks first: field limits, then chain and authorisation, then signatures.
+    ///
+    /// # Errors
+    /// Returns the first check that fails.
+    pub fn verify(&self, context: &ChainContext, operators: &[PublicKey]) -> Result<(), InvalidEvent> {
+        self.event.check()?;
+        let expected = context_digest(context);
+        if self.chain != expected {
+            return Err(InvalidEvent::ForeignChain { found: self.chain, expected });
+        }
+        let operator = self.session.as_ref().map_or(self.event.origin, |session| session.operator);
+        if !operators.contains(&operator) {
+            return Err(InvalidEvent::NotAnOperator(operator));
+        }
+        if let Some(session) = &self.session {
+            session.check(context, &self.event)?;
+        }
+        let hash = signing_hash(Domain::Event, context, &codec::encode(&self.event));
+        if keys::verify(&self.event.origin, hash.as_bytes(), &self.signature) {
+            Ok(())
+        } else {
+            Err(InvalidEvent::Signature)
+        }
+    }
+}

@@ -1,0 +1,405 @@
+//! The state machine that runs all agents of one host.
+
+mod programs;
+mod slots;
+
+use std::collections::BTreeMap;
+
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId};
+
+pub use self::programs::ProgramState;
+use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, next_multiple};
+
+use self::slots::Slot;
+use super::counters::HostedCounters;
+use super::due::{DueQueue, HostedAction, Item, MAX_DUE, SlotKey, Step};
+use super::environment::{AgentEnvironment, Environment};
+use super::releases::Releases;
+use super::rounds::round_us;
+use crate::event::{
+    AgentAnswer, AnswerBody, Event, EventId, HostMessage, HostPrepare, HostReply, PrepareEntry, Probe, SignedEvent,
+    Strategy,
+};
+
+/// Batching interval for probe answers, which saves the host a wake-up per answer. Each answer reports how long it was
+/// buffered.
+const PROBE_BATCH_US: i64 = 250_000;
+/// Maximum number of events that one host stores (stages) at a time.
+const MAX_STAGED: usize = 64;
+/// How long the host keeps an event's state after the event expires. This lets the host recognise a late prepare
+/// message as a duplicate.
+const EXPIRY_SLACK_US: i64 = 5_000_000;
+
+/// An agent that this host runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostedAgent {
+    pub agent: AgentId,
+    pub class: AgentClass,
+    pub capabilities: u64,
+    /// The agent's cluster on the ledger.
+    pub cluster: ClusterId,
+}
+
+/// The number of agents affected by a freeze or thaw.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PauseChange {
+    /// Number of agents newly paused.
+    pub paused: usize,
+    /// Number of agents resumed.
+    pub resumed: usize,
+    /// Total number of paused agents after the change.
+    pub total_paused: usize,
+}
+
+#[derive(Debug)]
+struct Hosted<S> {
+    spec: HostedAgent,
+    agent_env: S,
+    frozen: bool,
+}
+
+/// The host's record of a received (staged) event.
+#[derive(Clone, Copy, Debug)]
+struct Staged {
+    /// Time at which this host received the event.
+    at_us: i64,
+    target: MeshTimeUs,
+    strategy: Strategy,
+    effects: bool,
+    weight_milli: u32,
+    capabilities: u64,
+    classes: crate::event::ClassSet,
+    /// Whether this host's agents cannot do the requested work.
+    is_unsupported: bool,
+}
+
+/// Sans-IO state machine for all agents of one host.
+///
+/// `now_us` is always true time, meaning the host's wall clock. Each agent sees it through its own virtual clock.
+#[derive(Debug)]
+pub struct HostedAgents<H: Environment> {
+    host: NodeId,
+    environment: H,
+    agents: BTreeMap<AgentId, Hosted<H::AgentEnv>>,
+    staged: BTreeMap<EventId, Staged>,
+    slots: BTreeMap<SlotKey, Slot>,
+    programs: BTreeMap<SlotKey, ProgramState>,
+    due: DueQueue,
+    releases: Releases,
+    counters: HostedCounters,
+}
+
+impl<H: Environment> HostedAgents<H> {
+    /// Creates an empty host whose agents will run in `environment`.
+    #[must_use]
+    pub fn new(host: NodeId, environment: H) -> Self {
+        Self {
+            host,
+            environment,
+            agents: BTreeMap::new(),
+            staged: BTreeMap::new(),
+            slots: BTreeMap::new(),
+            programs: BTreeMap::new(),
+            due: DueQueue::default(),
+            releases: Releases::default(),
+            counters: HostedCounters::default(),
+        }
+    }
+
+    /// Starts running an agent at `now_us`. Returns `false` if it is already running.
+    pub fn add(&mut self, now_us: i64, spec: HostedAgent) -> bool {
+        if self.agents.contains_key(&spec.agent) {
+            return false;
+        }
+        let agent_env = self.environment.agent_env(now_us, &spec);
+        self.agents.insert(spec.agent, Hosted { spec, agent_env, frozen: false });
+        true
+    }
+
+    /// Stops running an agent and discards its work in all events.
+    pub fn remove(&mut self, agent: AgentId) -> bool {
+        self.slots.retain(|key, _| key.agent != agent);
+        self.agents.remove(&agent).is_some()
+    }
+
+    /// Pauses the agents for which `frozen` returns `true` and resumes all others.
+    pub fn set_frozen(&mut self, frozen: impl Fn(AgentId, ClusterId) -> bool) -> PauseChange {
+        let mut change = PauseChange::default();
+        for hosted in self.agents.values_mut() {
+            let wanted = frozen(hosted.spec.agent, hosted.spec.cluster);
+            change.paused = change.paused.saturating_add(usize::from(wanted && !hosted.frozen));
+            change.resumed = change.resumed.saturating_add(usize::from(!wanted && hosted.frozen));
+            change.total_paused = change.total_paused.saturating_add(usize::from(wanted));
+            hosted.frozen = wanted;
+        }
+        change
+    }
+
+    /// Handles a cluster lead's message received at `now_us`. The message reaches each agent after that agent's
+    /// emulated network delay, if any.
+    pub fn on_message(&mut self, now_us: i64, message: &HostMessage) {
+        match message {
+            HostMessage::Stage(signed) => self.stage(now_us, signed),
+            HostMessage::Probe(probe) => {
+                for agent in &probe.agents {
+                    self.deliver_probe(now_us, *agent, probe);
+                }
+            }
+            HostMessage::Prepare(prepare) => {
+                for entry in &prepare.entries {
+                    self.deliver_prepare(now_us, prepare, entry);
+                }
+            }
+            HostMessage::Rights(rights) => {
+                for order in &rights.orders {
+                    let key = SlotKey { event: rights.event, agent: order.agent, slot: order.slot };
+                    let item = Item::Right { key, cluster: rights.cluster, right: order.right };
+                    self.deliver(now_us, order.agent, item);
+                }
+            }
+            HostMessage::Cancel { cluster, event } => {
+                let of_cluster = self.agents.values().filter(|h| h.spec.cluster == *cluster);
+                for agent in of_cluster.map(|h| h.spec.agent).collect::<Vec<_>>() {
+                    self.deliver(now_us, agent, Item::Cancel { agent, event: *event });
+                }
+            }
+        }
+    }
+
+    /// Marks a stored event as unsupported. Each agent then answers its prepare message with a conflict.
+    pub fn decline(&mut self, event: EventId) {
+        if let Some(staged) = self.staged.get_mut(&event) {
+            staged.is_unsupported = true;
+        }
+    }
+
+    /// Runs each due timer once and returns the resulting actions.
+    pub fn poll(&mut self, now_us: i64) -> Vec<HostedAction> {
+        self.run_due(now_us, true)
+    }
+
+    /// Polls during the time-critical period around the target time. Releases the results due by `now_us`, but defers
+    /// the expensive bookkeeping to the next [`Self::poll`].
+    pub fn poll_around_target(&mut self, now_us: i64) -> Vec<HostedAction> {
+        self.releases.release_due(now_us);
+        self.run_due(now_us, false)
+    }
+
+    fn run_due(&mut self, now_us: i64, accounts: bool) -> Vec<HostedAction> {
+        let mut answers: BTreeMap<ClusterId, Vec<AgentAnswer>> = BTreeMap::new();
+        let mut actions = Vec::new();
+        loop {
+            let (item_us, release_us) = (self.due.next_us(), self.releases.next_us());
+            if accounts && release_us.is_some_and(|release| item_us.is_none_or(|item| release < item)) {
+                let Some((at_us, key)) = self.releases.pop(now_us) else { break };
+                actions.extend(self.on_release_due(at_us, key));
+                continue;
+            }
+            let Some(item) = self.due.pop_due(now_us) else { break };
+            match item {
+                Item::Leave { cluster, ready_us, answer } => {
+                    answers.entry(cluster).or_default().push(answer.waited(now_us.saturating_sub(ready_us)));
+                }
+                Item::Probe { agent, cluster, seq, work } => self.on_probe(now_us, agent, cluster, seq, work),
+                Item::ProbeDone { agent, cluster, seq, received, work } => {
+                    self.on_probe_done(now_us, (agent, cluster), seq, received, work);
+                }
+                Item::Step { step, as_of_us } => actions.extend(self.take(as_of_us.unwrap_or(now_us), step)),
+                Item::Right { key, cluster, right } => self.on_right(now_us, key, cluster, right),
+                Item::Cancel { agent, event } => {
+                    // Process earlier releases first, so that the cancellation does not affect them.
+                    while let Some((at_us, key)) = self.releases.pop_released() {
+                        actions.extend(self.on_release_due(at_us, key));
+                    }
+                    self.on_cancel(now_us, agent, event);
+                }
+                Item::Expire { event } => self.expire(event),
+            }
+        }
+        let host = self.host;
+        let reply = |(cluster, answers)| HostedAction::Reply(HostReply { cluster, host, answers });
+        actions.extend(answers.into_iter().map(reply));
+        actions
+    }
+
+    /// Returns the time at which to poll next, in true time.
+    #[must_use]
+    pub fn next_wakeup_us(&self) -> Option<i64> {
+        self.due.next_us().into_iter().chain(self.releases.next_us()).min()
+    }
+
+    /// Returns the next wake-up time during the period around the target time, in true time. Timers may be delayed by
+    /// up to `together_us` so that they coalesce.
+    #[must_use]
+    pub fn next_around_target_us(&self, together_us: i64) -> Option<i64> {
+        let item_us = self.due.next_us().map(|due_us| due_us.saturating_add(together_us));
+        item_us.into_iter().chain(self.releases.next_held_together_us(together_us)).min()
+    }
+
+    /// Returns the number of agents.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.agents.len()
+    }
+
+    /// Returns whether the host has no agents.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.agents.is_empty()
+    }
+
+    /// Returns the number of pending timers.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.due.len().saturating_add(self.releases.len())
+    }
+
+    #[must_use]
+    pub fn counters(&self) -> HostedCounters {
+        self.counters
+    }
+
+    /// Returns the true offset of the agent's clock at `now_us`. For the test harness only.
+    #[must_use]
+    pub fn true_offset_us(&self, agent: AgentId, now_us: i64) -> Option<i64> {
+        self.agents.get(&agent).map(|h| h.agent_env.read(now_us).0.saturating_sub(now_us))
+    }
+
+    /// Returns an agent's environment. For the test harness only.
+    #[must_use]
+    pub fn agent_env(&self, agent: AgentId) -> Option<&H::AgentEnv> {
+        self.agents.get(&agent).map(|h| &h.agent_env)
+    }
+
+    fn stage(&mut self, now_us: i64, signed: &SignedEvent) {
+        let event: &Event = &signed.event;
+        if self.staged.contains_key(&event.id) {
+            return;
+        }
+        if self.staged.len() >= MAX_STAGED {
+            bump(&mut self.counters.overflow);
+            return;
+        }
+        let staged = Staged {
+            at_us: now_us,
+            target: event.target,
+            strategy: event.strategy,
+            effects: event.effects,
+            weight_milli: event.weight_milli,
+            capabilities: event.capabilities,
+            classes: event.classes,
+            is_unsupported: false,
+        };
+        self.staged.insert(event.id, staged);
+        self.plan(event.expires().plus_us(EXPIRY_SLACK_US).0, Item::Expire { event: event.id });
+    }
+
+    fn deliver(&mut self, now_us: i64, agent: AgentId, item: Item) {
+        let Some(hosted) = self.agents.get_mut(&agent) else { return bump(&mut self.counters.foreign) };
+        if let Some(delay_us) = hosted.agent_env.forward_us(now_us) {
+            self.plan(now_us.saturating_add(delay_us), item);
+        }
+    }
+
+    fn deliver_prepare(&mut self, now_us: i64, prepare: &HostPrepare, entry: &PrepareEntry) {
+        let hold_us = self.hold_us(prepare.event, entry.agent, entry.target);
+        let Some(hosted) = self.agents.get_mut(&entry.agent) else { return bump(&mut self.counters.foreign) };
+        let Some(delay_us) = hosted.agent_env.forward_us(now_us) else { return };
+        let key = SlotKey { event: prepare.event, agent: entry.agent, slot: entry.slot };
+        let step = Step::Prepare { key, cluster: prepare.cluster, target: entry.target, start: entry.start };
+        self.plan_step(now_us.saturating_add(delay_us), hold_us, step);
+    }
+
+    /// Returns the agent's release time in true time, or `i64::MIN` if the event does not use the hold strategy.
+    fn hold_us(&self, event: EventId, agent: AgentId, target: LocalTimeUs) -> i64 {
+        let holds = self.staged.get(&event).is_some_and(|staged| staged.strategy == Strategy::Hold);
+        let hosted = self.agents.get(&agent).filter(|_| holds);
+        hosted.map_or(i64::MIN, |hosted| hosted.agent_env.true_time_of(target))
+    }
+
+    /// Schedules a step for `at_us`. If the environment is `PREDICTABLE`, the step may run later in a batch, but it is
+    /// processed as if the time were `at_us`.
+    fn plan_step(&mut self, at_us: i64, hold_us: i64, step: Step) {
+        let round_us = if H::PREDICTABLE { round_us(self.host, at_us, hold_us) } else { None };
+        self.plan(round_us.unwrap_or(at_us), Item::Step { step, as_of_us: round_us.map(|_| at_us) });
+    }
+
+    fn take(&mut self, now_us: i64, step: Step) -> Option<HostedAction> {
+        match step {
+            Step::Prepare { key, cluster, target, start } => self.on_prepare(now_us, key, cluster, (target, start)),
+            Step::Start { key } => {
+                self.start(now_us, key);
+                None
+            }
+            Step::WorkDone { key } => self.on_work_done(now_us, key),
+        }
+    }
+
+    fn deliver_probe(&mut self, now_us: i64, agent: AgentId, probe: &Probe) {
+        let (cluster, seq, work) = (probe.cluster, probe.seq, probe.work);
+        if !H::PREDICTABLE {
+            return self.deliver(now_us, agent, Item::Probe { agent, cluster, seq, work });
+        }
+        let Some(hosted) = self.agents.get_mut(&agent) else { return bump(&mut self.counters.foreign) };
+        if let Some(delay_us) = hosted.agent_env.forward_us(now_us) {
+            self.on_probe(now_us.saturating_add(delay_us), agent, cluster, seq, work);
+        }
+    }
+
+    fn answer(&mut self, now_us: i64, cluster: ClusterId, (agent, slot): (AgentId, AgentId), body: AnswerBody) {
+        if let Some(delay_us) = self.agents.get_mut(&agent).and_then(|h| h.agent_env.return_us(now_us)) {
+            let ready_us = now_us.saturating_add(delay_us);
+            let together = H::PREDICTABLE && matches!(body, AnswerBody::Probe { .. });
+            let leaves_us = if together { next_multiple(ready_us, PROBE_BATCH_US) } else { ready_us };
+            self.plan(leaves_us, Item::Leave { cluster, ready_us, answer: AgentAnswer { agent, slot, body } });
+        }
+    }
+
+    fn plan(&mut self, due_us: i64, item: Item) {
+        if !self.due.push(due_us, item) {
+            bump(&mut self.counters.overflow);
+        }
+    }
+
+    fn hold(&mut self, due_us: i64, key: SlotKey) {
+        if self.releases.len() >= MAX_DUE {
+            return bump(&mut self.counters.overflow);
+        }
+        self.releases.hold(due_us, key);
+    }
+
+    /// Handles a probe. The host itself performs the clock exchange, so this also works for a frozen agent. However, a
+    /// frozen agent runs no calibration work.
+    fn on_probe(&mut self, now_us: i64, agent: AgentId, cluster: ClusterId, seq: u32, work: bool) {
+        let Some(hosted) = self.agents.get_mut(&agent) else { return };
+        let received = hosted.agent_env.read(now_us);
+        let work = work && !hosted.frozen;
+        let Some(work_us) = (if work { hosted.agent_env.work_us(now_us, 1.0) } else { Some(0) }) else { return };
+        let done_us = now_us.saturating_add(work_us);
+        if H::PREDICTABLE {
+            return self.on_probe_done(done_us, (agent, cluster), seq, received, work);
+        }
+        self.plan(done_us, Item::ProbeDone { agent, cluster, seq, received, work });
+    }
+
+    fn on_probe_done(
+        &mut self,
+        now_us: i64,
+        (agent, cluster): (AgentId, ClusterId),
+        seq: u32,
+        received: LocalTimeUs,
+        work: bool,
+    ) {
+        let Some(hosted) = self.agents.get_mut(&agent) else { return };
+        let answered = hosted.agent_env.read(now_us);
+        // Like all of the agent's timestamps, the duration is measured on the agent's clock.
+        let work_us = if work { u32::try_from(answered.since_us(received)).ok() } else { None };
+        let host_clock = hosted.agent_env.host_clock(now_us);
+        let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock, waited_us: 0 };
+        self.answer(now_us, cluster, (agent, agent), body);
+    }
+}
+
+fn bump(field: &mut u64) {
+    *field = field.saturating_add(1);
+}

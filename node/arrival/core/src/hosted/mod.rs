@@ -1,0 +1,32 @@
+//! Hosted agents: agents that run inside a node, optionally with emulated network delays and clocks. Sans-IO.
+//!
+//! On a single test machine, all agents would share one clock and have no network delay, so a test would not exercise
+//! clock or latency estimation. A testnet can therefore give each agent a realistic environment.
+//!
+//! # Main types
+//!
+//! - [`HostedAgents`] runs all agents of one host. It takes messages from cluster leads and returns [`HostedAction`]s.
+//! - [`Environment`] supplies each agent's network path, clock and processing time.
+//! - [`Emulator`] lets `mesh30k-emulator` supply emulated environments on a local testnet.
+//!
+//! # Invariant
+//!
+//! The protocol observes an agent only through its messages and clock readings. Only the test harness reads the ground
+//! truth ([`HarnessRecord`]).
+
+mod ack_spread;
+mod agents;
+mod counters;
+mod due;
+mod emulation;
+mod environment;
+mod noise;
+mod releases;
+mod rounds;
+
+pub use agents::{HostedAgent, HostedAgents, PauseChange, ProgramState};
+pub use counters::HostedCounters;
+pub use due::{HarnessRecord, HostedAction, MAX_DUE};
+pub use emulation::{Emulation, Emulator};
+pub use environment::{AgentEnvironment, Environment};
+pub use noise::noise;

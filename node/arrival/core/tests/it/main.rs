@@ -1,0 +1,11 @@
+//! Integration tests for the node's sans-IO logic.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod clock;
+mod delay;
+mod early_quorum;
+mod event;
+mod hedging;
+mod hosted;
+mod lead_measuring;
+mod operations;

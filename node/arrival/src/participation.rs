@@ -1,0 +1,109 @@
+//! Participation records: how punctual this host's agents were in recent events. The records include events started by
+//! other nodes. Sans-IO.
+
+use std::collections::VecDeque;
+
+use mesh30k_arrival_core::event::{EventId, Strategy};
+use mesh30k_arrival_core::hosted::HarnessRecord;
+use mesh30k_types::time::TimeUs;
+
+/// Maximum number of events kept. The oldest is evicted first.
+const EVENTS_MAX: usize = 64;
+const WINDOW_US: u64 = 10_000;
+
+/// A host's participation in one synchronised event, measured in the host's own mesh time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ParticipationRecord {
+    pub event: EventId,
+    pub target: TimeUs,
+    /// Time at which the host first learned of the event.
+    pub heard: TimeUs,
+    pub thrown: bool,
+    /// Number of agents that released within 10 ms of the target time.
+    pub on_time: u64,
+    /// Number of agents that missed the window and were not ready by the target time.
+    pub unprepared: u64,
+    /// Number of agents that missed the window although they were ready by the target time.
+    pub off_target: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ParticipationLog(VecDeque<ParticipationRecord>);
+
+impl ParticipationLog {
+    /// Starts a record for an event. Several cluster leads may announce the same event; only the first announcement
+    /// counts.
+    pub(super) fn on_announced(&mut self, event: EventId, target: TimeUs, strategy: Strategy, now: TimeUs) {
+        if strategy == Strategy::AtOnce || self.0.iter().any(|known| known.event == event) {
+            return;
+        }
+        self.0.truncate(EVENTS_MAX - 1);
+        let thrown = strategy == Strategy::Throw;
+        self.0.push_front(ParticipationRecord {
+            event,
+            target,
+            heard: now,
+            thrown,
+            on_time: 0,
+            unprepared: 0,
+            off_target: 0,
+        });
+    }
+
+    /// Counts one release. `target_wall_us` and the times in `record` are wall-clock times.
+    pub(super) fn on_record(&mut self, record: &HarnessRecord, target_wall_us: i64) {
+        let Some(known) = self.0.iter_mut().find(|known| known.event == record.event) else { return };
+        let Some(released_us) = record.released_us else { return };
+        let count = if released_us.abs_diff(target_wall_us) <= WINDOW_US {
+            &mut known.on_time
+        } else if record.armed_us.is_none_or(|armed_us| armed_us > target_wall_us) {
+            &mut known.unprepared
+        } else {
+            &mut known.off_target
+        };
+        *count = count.saturating_add(1);
+    }
+
+    /// Removes the record of a cancelled event.
+    pub(super) fn forget(&mut self, event: EventId) {
+        self.0.retain(|known| known.event != event);
+    }
+
+    /// Returns the records, most recently announced event first.
+    pub(super) fn list(&self) -> Vec<ParticipationRecord> {
+        self.0.iter().copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::{AgentClass, AgentId};
+
+    use super::*;
+
+    #[test]
+    fn classifies_releases_and_evicts_old_events() {
+        let (mut all, id) = (ParticipationLog::default(), |n| EventId::new(TimeUs(n * 1_000), &[0; 32]));
+        let (target, ahead_us) = (TimeUs(1_000_000), 5_000_000);
+        (0..200).for_each(|n| all.on_announced(id(n / 2), target, Strategy::Hold, TimeUs(n)));
+        for (armed_us, released_us) in [(-9, 10_000), (5, 5), (20_000, 20_000), (-9, 10_001), (-20_000, -10_001)] {
+            let by_machine = |us: i64| Some(target.0 + ahead_us + us);
+            let record = HarnessRecord {
+                agent: AgentId(1),
+                slot: AgentId(1),
+                class: AgentClass::A,
+                event: id(99),
+                strategy: Strategy::Hold,
+                target,
+                received_us: 0,
+                armed_us: by_machine(armed_us),
+                released_us: by_machine(released_us),
+                turnaround_us: None,
+            };
+            all.on_record(&record, target.0 + ahead_us);
+        }
+        let (list, last) = (all.list(), all.list()[0]);
+        assert_eq!((list.len(), last.heard), (EVENTS_MAX, TimeUs(198)));
+        assert_eq!((last.on_time, last.unprepared, last.off_target), (2, 1, 2));
+    }
+}

@@ -1,0 +1,66 @@
+//! The tracing span of an event.
+
+use mesh30k_arrival_core::event::{DownMessage, EventId, HostMessage, UpMessage};
+use tracing::Span;
+
+use super::wire::Message;
+
+/// Returns a span that adds `event_id` to log lines. The arrival thread logs only at debug level, so the span uses that
+/// level too. If debug logging is off, the span costs one atomic load.
+pub(super) fn event_span(event: EventId) -> Span {
+    tracing::debug_span!("event", event_id = %event)
+}
+
+impl Message {
+    /// Returns the tracing span of this message's event. A batch has no span, because it may cover several events.
+    pub(super) fn span(&self) -> Span {
+        event_span(match self {
+            Self::Down { message: DownMessage::Prepare(prepare), .. } => prepare.event.event.id,
+            Self::Down { message: DownMessage::Cancel(event), .. }
+            | Self::Host { message: HostMessage::Cancel { event, .. }, .. } => *event,
+            Self::Up { message: UpMessage::Aggregate(counts) | UpMessage::Progress(counts), .. } => counts.event,
+            Self::Host { message: HostMessage::Stage(signed), .. } => signed.event.id,
+            Self::Host { message: HostMessage::Prepare(prepare), .. } => prepare.event,
+            Self::Host { message: HostMessage::Rights(rights), .. } => rights.event,
+            _ => return Span::none(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::{Arc, Mutex};
+
+    use mesh30k_ledger::types::Scope;
+    use mesh30k_runtime::telemetry::subscriber;
+    use mesh30k_types::time::TimeUs;
+
+    use super::*;
+
+    #[derive(Clone, Default)]
+    struct Captured(Arc<Mutex<Vec<u8>>>);
+
+    impl io::Write for Captured {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().unwrap().write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn log_lines_carry_the_event_id_in_text_and_json() {
+        let event = EventId::new(TimeUs(1_000), &[7; 32]);
+        let message = Message::Down { child: Scope::Global, message: DownMessage::Cancel(event) };
+        for (is_json, field) in [(false, format!("event_id={event}")), (true, format!(r#""event_id":"{event}""#))] {
+            let log = Captured::default();
+            let logger = subscriber("debug", is_json, false, log.clone()).unwrap();
+            tracing::dispatcher::with_default(&logger, || message.span().in_scope(|| tracing::debug!("inside")));
+            let line = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+            assert!(line.contains("inside") && line.contains(&field), "{line}");
+        }
+    }
+}

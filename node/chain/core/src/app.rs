@@ -1,0 +1,265 @@
+//! Raft state machine adapter: applies the entries of the global Raft group to the ledger.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use borsh::BorshDeserialize as _;
+use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused};
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::execute::execute_with;
+use mesh30k_ledger::finality::{Certificate, Header};
+use mesh30k_ledger::types::{BlockId, Height, NodeId, TimeMs};
+
+use crate::core::{Applied, Core, StorageFailed};
+use crate::store::LedgerStore;
+
+/// Maximum time by which a leader's block timestamp may be ahead of this validator's clock, in ms.
+///
+/// If the last executed block has a future timestamp, the limit is measured from that timestamp instead. A validator
+/// rejects a leader that exceeds the limit. The value is twice the idle block interval, so each new block stays within
+/// the limit even if the local clock is slow.
+///
+/// A validator delays its vote until its clock is close to the block's timestamp. The delay is at most this value minus
+/// [`MAX_AHEAD_MS`](mesh30k_consensus::finality::chain::MAX_AHEAD_MS).
+pub const MAX_ORDER_AHEAD_MS: u64 = 10_000;
+
+/// Runs a closure to completion, on any thread, before returning.
+pub type Worker = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
+
+/// Callbacks that the node process provides to the validator core.
+pub struct Hooks {
+    pub now: Box<dyn Fn() -> TimeMs + Send + Sync>,
+    /// Wakes the validator's event loop because actions are pending.
+    pub wake: Box<dyn Fn() + Send + Sync>,
+    /// Runs long computations without blocking other tasks, in particular those that answer Raft messages.
+    pub work: Worker,
+    /// Called on a storage failure; should terminate the process. If it returns, the core does no further work.
+    pub storage_failed: Box<dyn Fn(&StorageFailed) + Send + Sync>,
+}
+
+/// A thread-safe handle to the validator [`Core`] and its [`Hooks`].
+pub struct SharedCore {
+    core: Mutex<Core>,
+    /// Serialises block execution. The core itself stays unlocked while a block executes.
+    executing: Mutex<()>,
+    hooks: Hooks,
+    /// Timestamp of the last executed block in ms, readable without waiting for a running execution.
+    tip_ms: AtomicU64,
+}
+
+impl SharedCore {
+    /// Wraps `core` for shared use.
+    #[must_use]
+    pub fn new(core: Core, hooks: Hooks) -> Self {
+        let tip_ms = AtomicU64::new(core.tip_header().1.0);
+        Self { core: Mutex::new(core), executing: Mutex::default(), hooks, tip_ms }
+    }
+
+    /// Locks the core. Do not hold the guard across an `await`.
+    ///
+    /// # Panics
+    /// Panics if the lock is poisoned, because a partially updated core must not sign anything.
+    #[expect(clippy::expect_used, reason = "only propagates an earlier panic")]
+    pub fn core(&self) -> MutexGuard<'_, Core> {
+        self.core.lock().expect("the core lock is poisoned")
+    }
+
+    /// Executes certified blocks from a peer in order. Skips any block that does not extend the local chain.
+    pub fn adopt(&self, from: NodeId, blocks: Vec<(Block, Certificate)>) {
+        for (block, certificate) in blocks {
+            let _turn = self.turn();
+            let adopts = self.core().adopts(self.now(), from, &block, certificate);
+            if adopts && let Err(error) = self.execute_block(None, block) {
+                return self.storage_failed(&error);
+            }
+        }
+        self.wake();
+    }
+
+    /// Applies a committed Raft entry.
+    ///
+    /// # Errors
+    /// Fails on a storage error, after which the process must exit.
+    pub fn apply(&self, position: LogPosition, entry: &[u8]) -> Result<Applied, StorageFailed> {
+        let _turn = self.turn();
+        let block = self.core().ordered_block(self.now(), position, entry);
+        block.map_or_else(
+            || Ok(Applied::NoOp("the entry is not a block that this version can decode".to_owned())),
+            |block| self.execute_block(Some(position), block),
+        )
+    }
+
+    fn turn(&self) -> MutexGuard<'_, ()> {
+        self.executing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Executes `block` on top of the last executed block. The caller must hold the execution lock.
+    fn execute_block(&self, position: Option<LogPosition>, block: Block) -> Result<Applied, StorageFailed> {
+        let _span = crate::block_span(block.header.height, block.header.id()).entered();
+        let (state, signatures) = {
+            let core = self.core();
+            (core.state().clone(), Arc::clone(&core.signatures))
+        };
+        let executed = self.work(|| execute_with(&state, &block, signatures.as_ref()));
+        let applied = self.core().settle(self.now(), position, block, executed)?;
+        self.note_tip();
+        Ok(applied)
+    }
+
+    /// Runs a long computation through the `work` hook, so that it blocks no other task.
+    ///
+    /// # Panics
+    /// Panics if the hook did not call the closure.
+    #[expect(clippy::expect_used, reason = "the hook always calls its closure")]
+    pub(crate) fn work<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (mut work, mut done) = (Some(work), None);
+        (self.hooks.work)(&mut || done = work.take().map(|work| work()));
+        done.expect("the work hook did not call its closure")
+    }
+
+    /// Checks whether this validator accepts `entry` from a Raft leader.
+    ///
+    /// Blocks with a timestamp too far in the future are refused. Validators would not vote for such a block until
+    /// their clocks approached its timestamp, which would also delay all later blocks.
+    ///
+    /// # Errors
+    /// Returns a message with the block's height, proposer and timestamp.
+    pub fn admits(&self, entry: &[u8]) -> Result<(), String> {
+        // An entry that is not a block is harmless: it is applied as a no-op.
+        let Ok(header) = Header::deserialize(&mut &*entry) else { return Ok(()) };
+        let from = self.now().max(TimeMs(self.tip_ms.load(Ordering::Relaxed)));
+        if header.time <= from.plus_ms(MAX_ORDER_AHEAD_MS) {
+            return Ok(());
+        }
+        let Header { height, proposer, time, .. } = header;
+        Err(format!(
+            "block {height} from validator {proposer} has timestamp {time:#}, more than {MAX_ORDER_AHEAD_MS} \
+             ms ahead of this validator's clock; check the clock of validator {proposer}"
+        ))
+    }
+
+    fn note_tip(&self) {
+        let tip = self.core().tip_header().1;
+        self.tip_ms.store(tip.0, Ordering::Relaxed);
+    }
+
+    /// Wakes the validator's event loop.
+    pub fn wake(&self) {
+        (self.hooks.wake)();
+    }
+
+    #[must_use]
+    pub fn now(&self) -> TimeMs {
+        (self.hooks.now)()
+    }
+
+    /// Reports a fatal storage error. The hook is expected to terminate the process.
+    pub fn storage_failed(&self, error: &StorageFailed) {
+        (self.hooks.storage_failed)(error);
+    }
+}
+
+/// The Raft application that feeds committed entries to [`Core`].
+pub struct LedgerApp {
+    shared: Arc<SharedCore>,
+    store: LedgerStore,
+}
+
+impl LedgerApp {
+    /// Creates the application from a core and the store that the core writes to.
+    #[must_use]
+    pub const fn new(shared: Arc<SharedCore>, store: LedgerStore) -> Self {
+        Self { shared, store }
+    }
+
+    fn reference(&self) -> io::Result<Option<(LogPosition, Vec<u8>)>> {
+        let Some(position) = self.store.final_position()? else { return Ok(None) };
+        let (height, block) = {
+            let core = self.shared.core();
+            (core.tracker.tip().height, core.tracker.tip().block)
+        };
+        Ok(Some((position, encode(&(height, block)))))
+    }
+}
+
+impl Application for LedgerApp {
+    fn capacity_check(&self) -> Option<CapacityCheck> {
+        let shared = Arc::clone(&self.shared);
+        Some(Arc::new(move || shared.core().has_room()))
+    }
+
+    fn entry_policy(&self) -> Option<EntryPolicy> {
+        let shared = Arc::clone(&self.shared);
+        Some(Arc::new(move |entry| shared.admits(entry)))
+    }
+
+    fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {
+        let applied = self.shared.apply(position, entry);
+        self.shared.wake();
+        match applied {
+            Ok(Applied::Executed(height)) => encode(&Ok::<u64, String>(height.0)),
+            Ok(Applied::NoOp(reason)) => {
+                tracing::info!(%reason, "committed entry applied as a no-op");
+                encode(&Err::<u64, String>(reason))
+            }
+            Err(error) => {
+                self.shared.storage_failed(&error);
+                Vec::new()
+            }
+        }
+    }
+
+    fn skip(&mut self, position: LogPosition) {
+        self.shared.core().skip(position);
+        self.shared.wake();
+    }
+
+    fn durable_position(&self) -> Option<LogPosition> {
+        let position = self.store.final_position().map_err(|error| StorageFailed(error.to_string()));
+        position.unwrap_or_else(|error| {
+            self.shared.storage_failed(&error);
+            None
+        })
+    }
+
+    fn snapshot(&mut self) -> io::Result<AppSnapshot> {
+        // The Raft snapshot contains only a block height and id. The state itself is transferred by the ledger's sync
+        // protocol, as a certified snapshot.
+        Ok(match self.reference()? {
+            Some((position, bytes)) => AppSnapshot { position: Some(position), bytes },
+            None => AppSnapshot { position: None, bytes: Vec::new() },
+        })
+    }
+
+    fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
+        let refused = |reason: String| RestoreRefused { position, reason };
+        let (height, block): (Height, BlockId) = decode(bytes, 128)
+            .map_err(|error| refused(format!("the snapshot is not a valid block reference: {error}")))?;
+        let own = self.store.block(height).map_err(|error| refused(error.to_string()))?;
+        match own {
+            Some(stored) if stored.block.id() == block => Ok(()),
+            Some(_) => Err(refused(format!("a different block is final on this node at height {height}"))),
+            None => Err(refused(format!(
+                "block {height} is not final on this node yet; an uncertified Raft snapshot cannot replace \
+                 certified state"
+            ))),
+        }
+    }
+
+    fn restore(&mut self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
+        self.admits(position, bytes)?;
+        let mut core = self.shared.core();
+        if core.has_ended() {
+            let reason = "the epoch of this Raft group has ended".to_owned();
+            return Err(RestoreRefused { position, reason });
+        }
+        // The state already includes the snapshot's block, so resume the log after the snapshot.
+        self.store
+            .advance_position(position)
+            .map_err(|error| RestoreRefused { position, reason: error.to_string() })?;
+        core.skip(position);
+        Ok(())
+    }
+}

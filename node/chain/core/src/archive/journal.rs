@@ -1,0 +1,48 @@
+//! Accounting journal export: all token movements since genesis, derived by replaying the blocks.
+
+use mesh30k_ledger::execute::execute;
+use mesh30k_ledger::restart::restart;
+use mesh30k_ledger::state::{ChangeSet, MemoryState};
+use mesh30k_ledger::types::Height;
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+use mesh30k_ledger::{journal, query};
+
+use super::ArchiveError;
+use crate::store::LedgerStore;
+
+impl LedgerStore {
+    /// Replays every final block from `genesis` and passes the journal entries to `each`.
+    ///
+    /// The result of each block is compared with its certified commitment.
+    ///
+    /// # Errors
+    /// Returns an [`ArchiveError`] if a block is missing, fails to execute or produces a different result.
+    pub fn journal(&self, genesis: ChangeSet, mut each: impl FnMut(String)) -> Result<Height, ArchiveError> {
+        let last = query::tip(self)?.height;
+        let mut state = MemoryState::new();
+        state.apply(genesis);
+        each(journal::opening(&state)?);
+        let validator_set_changes = self.validator_set_changes()?;
+        for height in (1..=last.0).map(Height) {
+            let stored = self.block(height)?.ok_or(ArchiveError::NoBlock(height))?;
+            // Only chain restarts are applied here. A validator-set change decided by vote takes effect when its block
+            // is executed.
+            let ordered =
+                validator_set_changes.iter().filter(|handover| matches!(handover, ValidatorSetChange::Restart(_)));
+            for handover in ordered.filter(|handover| handover.last().height.next() == height) {
+                let (epoch, round) = handover.leads_to();
+                let changes = restart(&state, epoch, round, handover.validators())?;
+                state.apply(changes);
+            }
+            let done = execute(&state, &stored.block).map_err(|source| ArchiveError::Block { height, source })?;
+            if done.commitment != stored.commitment {
+                return Err(ArchiveError::Differs(height));
+            }
+            if let Some(entry) = journal::block(&state, &done.changes)? {
+                each(entry);
+            }
+            state.apply(done.changes);
+        }
+        Ok(last)
+    }
+}

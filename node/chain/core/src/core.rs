@@ -1,0 +1,456 @@
+//! Validator core: keeps executed blocks in memory, on top of the final state, until they become final.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use mesh30k_consensus::app::LogPosition;
+use mesh30k_consensus::finality::halt::HaltContext;
+use mesh30k_consensus::finality::{
+    ChainAction, ChainError, ChainTracker, Decision, HaltReport, Mistake, Proposer, ProposerView, TrackerConfig,
+};
+use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
+use mesh30k_ledger::execute::{BlockError, Execution};
+use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
+use mesh30k_ledger::features::validators::ends_epoch;
+use mesh30k_ledger::finality::{Certificate, SignedHeader};
+use mesh30k_ledger::invariants::InvariantViolation;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::Overlay;
+use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT};
+use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
+
+use crate::censorship_detector::CensorshipDetector;
+use crate::signature_cache::SignatureCache;
+use crate::store::{FinalBlock, LedgerStore, StoredBlock};
+
+/// An executed block that is not final yet.
+struct Executed {
+    block: Block,
+    changes: Arc<mesh30k_ledger::state::ChangeSet>,
+    stored: StoredParts,
+    /// The Raft log position, or `None` if a peer sent the block with its certificate.
+    position: Option<LogPosition>,
+}
+
+struct StoredParts {
+    outcomes: Vec<mesh30k_ledger::outcome::Outcome>,
+    due: Vec<mesh30k_ledger::outcome::DueEvent>,
+    commitment: mesh30k_ledger::finality::Commitment,
+    transactions: Vec<TxId>,
+}
+
+/// The result of applying a committed Raft entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Applied {
+    /// The entry is a block and was executed.
+    Executed(Height),
+    /// The entry had no effect, for the given reason.
+    NoOp(String),
+}
+
+/// A block that has just been finalised and written to storage.
+#[derive(Debug)]
+pub struct Finalized {
+    /// The block and its certificate.
+    pub stored: StoredBlock,
+    pub changes: Arc<mesh30k_ledger::state::ChangeSet>,
+    pub transactions: Vec<TxId>,
+}
+
+/// A fatal storage error. The process must exit rather than continue with state it cannot read or write.
+#[derive(Debug, thiserror::Error)]
+#[error("ledger storage failed: {0}")]
+pub struct StorageFailed(pub String);
+
+/// The validator's state machine. It holds the final state and the non-final blocks, tracks finality, and decides when
+/// to propose.
+pub struct Core {
+    /// Tracks each block from Raft commit to finality.
+    pub tracker: ChainTracker,
+    pub proposer: Proposer,
+    /// Detects a leader that censors transactions.
+    pub censorship: CensorshipDetector,
+    overlay: Overlay<LedgerStore>,
+    executed: VecDeque<Executed>,
+    actions: VecDeque<ChainAction>,
+    /// Set while the disk is full. This validator's votes are then queued in `held` instead of being sent. There is at
+    /// most one vote per executed block.
+    is_read_only: bool,
+    held: VecDeque<ChainAction>,
+    applied: LogPosition,
+    pub(crate) signatures: Arc<SignatureCache>,
+    mistake: Option<Mistake>,
+    has_ended: bool,
+    supported_version: u64,
+    /// Whether the last executed block activated a protocol version above `supported_version`.
+    is_outdated: bool,
+}
+
+impl Core {
+    /// Creates a core on top of the last final block of `store`.
+    #[must_use]
+    pub fn new(tracker: ChainTracker, proposer: Proposer, store: LedgerStore, signatures: Arc<SignatureCache>) -> Self {
+        let TrackerConfig { validators, epoch, round, own, .. } = tracker.config();
+        let seats = validators.0.iter().map(|seat| seat.node);
+        let censorship = CensorshipDetector::new(own.unwrap_or_default(), *epoch, *round, seats);
+        Self {
+            tracker,
+            proposer,
+            censorship,
+            overlay: Overlay::new(store),
+            executed: VecDeque::new(),
+            actions: VecDeque::new(),
+            is_read_only: false,
+            held: VecDeque::new(),
+            applied: LogPosition { term: 0, index: 0 },
+            signatures,
+            mistake: None,
+            has_ended: false,
+            supported_version: NEWEST_VERSION,
+            is_outdated: false,
+        }
+    }
+
+    /// Sets the highest supported protocol version.
+    ///
+    /// If a block activates a higher version, the core stops after that block.
+    #[must_use]
+    pub fn supporting(self, supported_version: u64) -> Self {
+        Self { supported_version, ..self }
+    }
+
+    /// Injects a bug, to test that the invariant checks detect it.
+    pub fn plant(&mut self, mistake: Mistake) {
+        self.mistake = Some(mistake);
+        self.tracker.plant(mistake);
+    }
+
+    /// Returns the state after the last executed block, whether final or not.
+    ///
+    /// A clone is cheap and does not change as blocks are finalised.
+    #[must_use]
+    pub const fn state(&self) -> &Overlay<LedgerStore> {
+        &self.overlay
+    }
+
+    /// Advances the applied position past a Raft entry that carries no block.
+    pub fn skip(&mut self, position: LogPosition) {
+        self.applied = position;
+    }
+
+    /// Returns whether another entry may be applied now.
+    ///
+    /// This is the backpressure on Raft: entries wait until a block is finalised or disk space is available.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        !self.is_read_only && (self.tracker.has_room() || self.tracker.halted().is_some() || self.has_ended)
+    }
+
+    /// Enables or disables read-only mode, which is used when the disk is nearly full.
+    ///
+    /// In read-only mode nothing is executed, signed or proposed. Other validators' votes can still finalise blocks
+    /// that were executed earlier. There are few such blocks, so they fit in the reserved disk space.
+    pub fn set_read_only(&mut self, read_only: bool) {
+        self.is_read_only = read_only;
+        if !read_only {
+            let (tip, is_voting) = (self.tracker.tip().height, self.tracker.is_voting());
+            let is_due = |action: &ChainAction| {
+                is_voting && matches!(action, ChainAction::SignAndSendVote { vote } if vote.height > tip)
+            };
+            // Queue the held votes first, because votes must be recorded in height order.
+            let due = std::mem::take(&mut self.held).into_iter().filter(is_due);
+            self.actions = due.chain(std::mem::take(&mut self.actions)).collect();
+        }
+    }
+
+    /// Returns the mode last set by [`Self::set_read_only`].
+    #[must_use]
+    pub const fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    /// Decodes a committed Raft entry into a block. The caller executes the block on [`Self::state`] and passes the
+    /// result to [`Self::settle`].
+    ///
+    /// Returns `None` if the entry is not a block or needs a newer protocol version. In the second case, the node
+    /// replays the entry from the Raft log after it has been upgraded.
+    pub(crate) fn ordered_block(&mut self, now: TimeMs, position: LogPosition, entry: &[u8]) -> Option<Block> {
+        let block = mesh30k_ledger::codec::decode::<Block>(entry, MAX_BLOCK_BYTES).ok();
+        let Some(block) = block.filter(|_| !self.is_outdated) else {
+            self.applied = position;
+            self.push(|tracker| tracker.on_noop(now, position.index, None));
+            return None;
+        };
+        self.censorship.on_block(position.term, has_room_for_another(&block, entry.len()));
+        self.censorship.on_block_age(position.term, now.0.saturating_sub(block.header.time.0));
+        Some(block)
+    }
+
+    /// Returns whether to execute a certified block from a peer. A lagging validator needs such blocks once their
+    /// entries have been purged from the Raft log.
+    ///
+    /// Only the next block of the chain is accepted. An invalid certificate is recorded as misbehaviour by the peer. A
+    /// certificate that contradicts a locally executed block halts the validator.
+    pub(crate) fn adopts(&mut self, now: TimeMs, from: NodeId, block: &Block, certificate: Certificate) -> bool {
+        let (height, tip) = self.tracker.executed_tip();
+        let next = block.header.height == height.next() && block.header.parent == tip;
+        let names = (certificate.height, certificate.block) == (block.header.height, block.id());
+        if !next || !names || self.is_outdated || !self.has_room() || self.tracker.halted().is_some() {
+            return false;
+        }
+        self.push(|tracker| tracker.on_certificate(now, from, certificate));
+        self.tracker.is_certified(height.next())
+    }
+
+    /// Records the result of executing a block: appends the block to the chain, or treats it as a no-op.
+    ///
+    /// # Errors
+    /// Fails on a storage error, after which the process must exit.
+    pub(crate) fn settle(
+        &mut self,
+        now: TimeMs,
+        position: Option<LogPosition>,
+        block: Block,
+        executed: Result<Execution, BlockError>,
+    ) -> Result<Applied, StorageFailed> {
+        self.applied = position.unwrap_or(self.applied);
+        let header = block.header;
+        let applied = self.take(now, position, block, executed)?;
+        if position.is_some() {
+            self.proposer.on_block(now, matches!(applied, Applied::Executed(_)), header.term, header.height);
+        }
+        Ok(applied)
+    }
+
+    fn take(
+        &mut self,
+        now: TimeMs,
+        position: Option<LogPosition>,
+        block: Block,
+        executed: Result<Execution, BlockError>,
+    ) -> Result<Applied, StorageFailed> {
+        let height = block.header.height;
+        let signed = SignedHeader::of(&block);
+        let refusal = match executed {
+            Ok(execution) => match self.accept(now, position, signed, block, execution) {
+                Ok(()) => {
+                    let protocol = query::protocol(&self.overlay).map_err(|error| StorageFailed(error.to_string()))?;
+                    self.is_outdated = protocol.check(self.supported_version).is_err();
+                    return Ok(Applied::Executed(height));
+                }
+                Err(error) => error.to_string(),
+            },
+            Err(BlockError::State(error)) => return Err(StorageFailed(error.to_string())),
+            Err(BlockError::Broken(breach)) => return self.halt(now, height, &breach),
+            Err(error) => error.to_string(),
+        };
+        let index = self.applied.index;
+        self.push(|tracker| tracker.on_noop(now, index, Some(signed)));
+        Ok(Applied::NoOp(refusal))
+    }
+
+    /// Halts the validator because a block violated a ledger invariant.
+    fn halt(&mut self, now: TimeMs, height: Height, breach: &InvariantViolation) -> Result<Applied, StorageFailed> {
+        let context = query::context(&self.overlay).map_err(|error| StorageFailed(error.to_string()))?;
+        let tip = self.tracker.tip();
+        let at = HaltContext { context: &context, last_final: (tip.height, tip.block), reporter: None, now };
+        let report = HaltReport::invariant_violated(height, &breach.to_string(), &at);
+        let sentence = report.sentence.clone();
+        // Log entries are still applied after a halt and may fail too. Keep only the first report.
+        if self.tracker.halted().is_none() {
+            self.tracker.resume_halt(report.clone());
+            self.actions.push_back(ChainAction::Halt { report: Box::new(report) });
+        }
+        Ok(Applied::NoOp(sentence))
+    }
+
+    fn accept(
+        &mut self,
+        now: TimeMs,
+        position: Option<LogPosition>,
+        signed: SignedHeader,
+        block: Block,
+        execution: Execution,
+    ) -> Result<(), ChainError> {
+        let actions = self.tracker.on_executed(now, self.applied.index, signed, execution.commitment)?;
+        let changes = Arc::new(execution.changes);
+        self.overlay.push(Arc::clone(&changes));
+        let stored = StoredParts {
+            outcomes: execution.outcomes,
+            due: execution.due,
+            commitment: execution.commitment,
+            transactions: execution.transactions,
+        };
+        self.executed.push_back(Executed { block, changes, stored, position });
+        self.actions.extend(actions);
+        Ok(())
+    }
+
+    /// Passes an input to the tracker and queues the actions it returns.
+    pub fn push(&mut self, input: impl FnOnce(&mut ChainTracker) -> Vec<ChainAction>) {
+        let actions = input(&mut self.tracker);
+        self.actions.extend(actions);
+    }
+
+    /// Returns the number of transactions in executed, non-final blocks.
+    #[must_use]
+    pub fn unfinal_transactions(&self) -> usize {
+        self.executed.iter().map(|executed| executed.stored.transactions.len()).sum()
+    }
+
+    /// Returns whether any action is queued.
+    #[must_use]
+    pub fn has_actions(&self) -> bool {
+        !self.actions.is_empty()
+    }
+
+    /// Removes and returns the next queued action.
+    pub fn next_action(&mut self) -> Option<ChainAction> {
+        loop {
+            match self.actions.pop_front()? {
+                vote @ ChainAction::SignAndSendVote { .. } if self.is_read_only => self.held.push_back(vote),
+                action => return Some(action),
+            }
+        }
+    }
+
+    /// Commits the lowest non-final block to the final state.
+    ///
+    /// The overlay keeps the block's layer until the write completes, so readers always see its changes.
+    ///
+    /// # Errors
+    /// Fails on a storage error or if the block was not executed here. The process must then exit.
+    pub fn finalize(&mut self, height: Height, certificate: Certificate) -> Result<Finalized, StorageFailed> {
+        let is_lowest = self.executed.front().is_some_and(|lowest| lowest.block.header.height == height);
+        let Some(lowest) = self.executed.pop_front().filter(|_| is_lowest) else {
+            return Err(StorageFailed(format!("block {height} is final but was not executed on this node")));
+        };
+        let StoredParts { outcomes, due, commitment, transactions } = lowest.stored;
+        let stored = StoredBlock { block: lowest.block, certificate, outcomes, due, commitment };
+        let block = FinalBlock {
+            stored: &stored,
+            changes: &lowest.changes,
+            transactions: &transactions,
+            position: lowest.position,
+        };
+        let write =
+            if self.mistake == Some(Mistake::TornCommit) { LedgerStore::commit_torn } else { LedgerStore::commit };
+        write(self.overlay.base(), &block).map_err(|error| StorageFailed(error.to_string()))?;
+        self.overlay.pop_lowest();
+        self.has_ended = ends_epoch(&lowest.changes) || (self.is_outdated && self.executed.is_empty());
+        Ok(Finalized { stored, changes: lowest.changes, transactions })
+    }
+
+    /// Returns the height of the executed, non-final block that contains this transaction.
+    #[must_use]
+    pub fn ordered(&self, id: &TxId) -> Option<Height> {
+        let holds = |executed: &&Executed| executed.stored.transactions.contains(id);
+        self.executed.iter().find(holds).map(|executed| executed.block.header.height)
+    }
+
+    /// Returns the height and timestamp of the last executed block.
+    #[must_use]
+    pub fn tip_header(&self) -> (Height, TimeMs) {
+        self.executed.back().map_or_else(
+            || (self.tracker.tip().height, self.tracker.tip().time),
+            |executed| (executed.block.header.height, executed.block.header.time),
+        )
+    }
+
+    /// Returns whether the core has executed its last block: one that ends the epoch or activates an unsupported
+    /// protocol version.
+    #[must_use]
+    pub fn is_epoch_over(&self) -> bool {
+        self.has_ended || self.is_outdated || self.executed.back().is_some_and(|last| ends_epoch(&last.changes))
+    }
+
+    /// Returns whether the core's last block is final. Later blocks need a new core.
+    #[must_use]
+    pub const fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Decides whether this validator, as the leader of `term`, should propose a block now.
+    #[must_use]
+    pub fn decide(&self, now: TimeMs, term: u64, may_sign: bool, waiting: usize, next_due: Option<TimeMs>) -> Decision {
+        let (tip_height, tip_time) = self.tip_header();
+        let view = ProposerView {
+            leader: true,
+            term,
+            last_log_index: self.applied.index,
+            applied: if self.mistake == Some(Mistake::EarlyLeader) {
+                (term, self.applied.index)
+            } else {
+                (self.applied.term, self.applied.index)
+            },
+            tip_height,
+            tip_time,
+            unfinal: self.tracker.unfinal(),
+            waiting,
+            next_due,
+            halted: self.tracker.halted().is_some() || !may_sign,
+            epoch_over: self.is_epoch_over(),
+        };
+        self.proposer.decide(now, &view)
+    }
+}
+
+/// Returns whether the block had capacity for a transaction from another account.
+///
+/// An honest proposer selects transactions round-robin across accounts. If a block contains two transactions from one
+/// account, the second could have been replaced. Such a block has capacity even at the transaction count limit.
+fn has_room_for_another(block: &Block, bytes: usize) -> bool {
+    let accounts = || block.transactions.iter().map(|signed| signed.tx.account).collect::<BTreeSet<_>>().len();
+    let count = block.transactions.len();
+    bytes.saturating_add(MAX_TRANSACTION_BYTES) <= MAX_BLOCK_BYTES
+        && block.weight().saturating_add(MAX_TRANSACTION_WEIGHT) <= MAX_BLOCK_WEIGHT
+        && (count < MAX_TRANSACTIONS || accounts() < count)
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::finality::Header;
+    use mesh30k_ledger::keys::SecretKey;
+    use mesh30k_ledger::operation::{Operation, Transfer};
+    use mesh30k_ledger::signing::ChainContext;
+    use mesh30k_ledger::transaction::Transaction;
+    use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, NodeId, Round, Uftns};
+
+    use super::*;
+
+    fn block(transactions: usize, accounts: usize) -> Block {
+        let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+        let transaction = |n: usize| {
+            let mut account = AccountId([0; 20]);
+            account.0[..8].copy_from_slice(&(n % accounts).to_be_bytes());
+            let op = Operation::Transfer(Transfer { to: account, amount: Uftns(1), memo: String::new() });
+            Transaction::new(&context, account, 0, TimeMs(9), Uftns(1), op).sign(&[])
+        };
+        let header = Header {
+            chain: context.chain,
+            epoch: Epoch(0),
+            round: Round(0),
+            height: Height(1),
+            parent: Hash::ZERO,
+            tx_root: Hash::ZERO,
+            parent_state_root: Hash::ZERO,
+            next_validators_hash: Hash::ZERO,
+            time: TimeMs(1),
+            term: 1,
+            proposer: NodeId(1),
+            reset: None,
+        };
+        let transactions = (0..transactions).map(transaction).collect();
+        Block::sign(header, transactions, &context, &SecretKey::from_seed([1; 32]))
+    }
+
+    #[test]
+    fn repeated_account_counts_as_spare_block_capacity() {
+        let full = block(MAX_TRANSACTIONS, MAX_TRANSACTIONS);
+        assert!(!has_room_for_another(&full, 1));
+        assert!(has_room_for_another(&block(MAX_TRANSACTIONS, MAX_TRANSACTIONS - 1), 1));
+        assert!(has_room_for_another(&block(MAX_TRANSACTIONS - 1, MAX_TRANSACTIONS - 1), 1));
+        let most = MAX_BLOCK_BYTES - MAX_TRANSACTION_BYTES;
+        assert!(has_room_for_another(&block(1, 1), most) && !has_room_for_another(&block(1, 1), most + 1));
+    }
+}

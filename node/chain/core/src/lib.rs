@@ -1,0 +1,70 @@
+//! The ledger as a replicated state machine: block execution, storage, voting and proposal for a validator.
+//!
+//! Raft orders blocks but tolerates only crashes. Each validator therefore executes every ordered block and signs the
+//! result, and a block is final once a quorum of signatures forms a certificate. This crate contains that logic. The
+//! caller supplies the network, tasks and clock, so the same code runs in a node (`mesh30k-chain`, over libp2p and
+//! RocksDB) and in the seeded fault simulation in `node/chain/core/tests/it/faults`.
+//!
+//! # Data flow
+//! 1. Submitted transactions wait in the [`Mempool`].
+//! 2. On the Raft leader, [`Validator::propose`] builds a block and [`order()`] submits it to Raft.
+//! 3. [`LedgerApp`] passes each committed entry to [`Core`], which executes it on an in-memory overlay.
+//! 4. [`Validator`] signs a vote for the result. When a certificate forms, the block is written to [`LedgerStore`].
+//!
+//! # Other components
+//! - [`CensorshipDetector`] deposes a censoring leader, and [`Watchdog`] makes a stalled leader step down.
+//! - [`CatchUp`], [`Offers`] and [`ChunkPlan`] schedule block sync and snapshot downloads.
+//! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command.
+//! - [`LedgerStore::archive`] and [`LedgerStore::read_archive`] export and import the ledger as a file.
+//!
+//! # Invariants
+//! - Only final blocks are stored, each atomically with its state changes.
+//! - A vote is recorded durably in the sign log before it is sent.
+//! - A storage failure is fatal ([`StorageFailed`]), and a violated ledger invariant halts the validator.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+mod app;
+mod archive;
+mod catch_up;
+mod censorship_check;
+mod censorship_detector;
+mod chunk_plan;
+mod core;
+mod mempool;
+mod offers;
+mod order;
+mod recovery;
+mod recovery_follower;
+mod restart;
+mod signature_cache;
+mod snapshot;
+mod span;
+mod state_cache;
+mod store;
+mod validator;
+mod watchdog;
+
+pub use app::{Hooks, LedgerApp, MAX_ORDER_AHEAD_MS, SharedCore, Worker};
+pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
+pub use catch_up::{BlockRequest, CatchUp};
+pub use censorship_check::CensorshipCheck;
+pub use censorship_detector::{
+    CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS, CensorshipDetector, Complaint, LeaderAction, LeaderView,
+};
+pub use chunk_plan::{
+    ChunkOutcome, ChunkPlan, ChunkRequest, DueRequests, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS, PER_SOURCE_MAX,
+    SOURCES_MAX,
+};
+pub use core::{Applied, Core, Finalized, StorageFailed};
+pub use mempool::{Mempool, MempoolError};
+pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
+pub use order::order;
+pub use recovery::{ApplyRestartError, StatementError, apply_restart, make_statement};
+pub use recovery_follower::{ApplySetChangeError, RecoveryFollower, ValidatorSetProof, ValidatorSetProofError};
+pub use restart::{Restart, RestartContext, RestartRefused, SignedRestart, SignedStatement, Statement, TailBlock};
+pub use signature_cache::SignatureCache;
+pub use snapshot::{SnapshotFailed, SnapshotView};
+pub use span::block_span;
+pub use store::{FinalBlock, LedgerStore, StoredBlock};
+pub use validator::{Effect, Proposal, Validator};
+pub use watchdog::{Watchdog, run_watchdog};

@@ -1,0 +1,374 @@
+//! Mempool: transactions waiting for a block.
+//!
+//! The pool does no I/O. It is bounded in total and per account, and orders each account's transactions by nonce. It
+//! rejects transactions that cannot be paid for or included soon. When it is full, it evicts those with the lowest
+//! priority.
+
+mod account_queue;
+mod refusal;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use mesh30k_ledger::execute::{Assessment, Urgency};
+use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction};
+use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
+
+use account_queue::{AccountQueue, Priority, Waiting};
+pub use refusal::MempoolError;
+
+/// Maximum number of pending transactions.
+pub(crate) const POOL_TRANSACTIONS_MAX: usize = 20_000;
+/// Maximum total size of pending transactions in bytes (sixteen full blocks).
+const POOL_BYTES_MAX: usize = 64 * 1_024 * 1_024;
+/// Maximum number of pending transactions that one account sends or pays for. This stops a burst from crowding out
+/// other accounts.
+pub(crate) const ACCOUNT_TRANSACTIONS_MAX: usize = 2_000;
+/// Number of urgent transactions that one account may have pending in addition to its normal limit.
+const ACCOUNT_URGENT_MAX: usize = 64;
+/// Maximum number of urgent transactions per kind, for governance votes and for evidence.
+///
+/// Any account can create both kinds, so they need a limit. Above it, they compete by fee like ordinary transactions.
+const POOL_URGENT_MAX: usize = POOL_TRANSACTIONS_MAX / 8;
+/// Fair-share divisor. One payer may use at most `1 / PAYER_SHARE_DIVISOR` of the free capacity, by count and by size.
+/// This stops a few accounts from filling the pool.
+const PAYER_SHARE_DIVISOR: usize = 8;
+/// Maximum number of transactions from one account in each rebroadcast.
+const RESENT_PER_ACCOUNT_MAX: usize = 8;
+/// Maximum time until a transaction expires, in ms.
+const VALIDITY_MAX_MS: u64 = 86_400_000;
+
+/// An account's position in the round-robin queue. Accounts with urgent transactions come first.
+type Turn = (Reverse<Urgency>, u64);
+
+/// Totals for one fee payer's pending transactions.
+#[derive(Clone, Copy, Debug, Default)]
+struct Payer {
+    waiting: usize,
+    urgent: usize,
+    bytes: usize,
+    fees: Uftns,
+}
+
+/// The pool of pending transactions. Insertion, selection and removal take logarithmic time per transaction.
+#[derive(Debug, Default)]
+pub struct Mempool {
+    accounts: BTreeMap<AccountId, AccountQueue>,
+    /// Round-robin queue of accounts, so that no account can crowd others out of a block.
+    turns: BTreeMap<Turn, AccountId>,
+    next_ticket: u64,
+    /// Eviction index. Accounts are sorted by the priority of their last transaction, lowest first.
+    by_priority: BTreeSet<(Priority, AccountId)>,
+    payers: BTreeMap<AccountId, Payer>,
+    /// Number of pending transactions per urgency.
+    urgencies: BTreeMap<Urgency, usize>,
+    ids: BTreeSet<TxId>,
+    bytes: usize,
+    expiries: BTreeSet<(TimeMs, AccountId, u64)>,
+    /// Queue position at which the next rebroadcast continues.
+    resent_to: Option<Turn>,
+    evicted: u64,
+}
+
+impl Mempool {
+    /// Inserts a transaction. `assessment` is the result of validating it against the ledger. Returns `false` if the
+    /// transaction is already in the pool.
+    ///
+    /// # Errors
+    /// Fails if the transaction cannot be included or paid for soon, if the pool has no capacity for it, or if its
+    /// nonce is in use.
+    pub fn insert(
+        &mut self,
+        now: TimeMs,
+        id: TxId,
+        signed: SignedTransaction,
+        assessment: &Assessment,
+    ) -> Result<bool, MempoolError> {
+        let (account, nonce) = (signed.tx.account, signed.tx.nonce);
+        let own = self.accounts.get(&account);
+        if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
+            return if waiting.id == id { Ok(false) } else { Err(MempoolError::NonceTaken { nonce }) };
+        }
+        let assessment = Assessment { urgency: self.granted_urgency(assessment), ..*assessment };
+        self.check(now, &signed, &assessment)?;
+        let Assessment { next_nonce, payer, balance, fee, bytes, urgency } = assessment;
+        // Divide the payer's balance among all its pending transactions, so that it cannot bid the same funds twice.
+        let wanted = self.payers.get(&payer).map_or(0, |payer| payer.waiting as u64).saturating_add(1);
+        let most = signed.tx.fee_limit.0.min(balance.0.checked_div(wanted).unwrap_or(0));
+        let bid_uftns = most.checked_div(signed.tx.weight()).unwrap_or(0);
+        let priority = match own {
+            Some(own) => own.priority(nonce, urgency, bid_uftns),
+            None => AccountQueue::new(next_nonce).priority(nonce, urgency, bid_uftns),
+        };
+        self.make_room(&account, priority, bytes)?;
+        self.accounts.entry(account).or_insert_with(|| AccountQueue::new(next_nonce));
+        self.advance_turn(account, urgency);
+        self.ids.insert(id);
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.expiries.insert((signed.tx.valid_until, account, nonce));
+        let alike = self.urgencies.entry(urgency).or_default();
+        *alike = alike.saturating_add(1);
+        let paid = self.payers.entry(payer).or_default();
+        paid.urgent = paid.urgent.saturating_add(usize::from(urgency > Urgency::None));
+        paid.waiting = paid.waiting.saturating_add(1);
+        paid.bytes = paid.bytes.saturating_add(bytes);
+        paid.fees = Uftns(paid.fees.0.saturating_add(fee.0));
+        let waiting = Waiting { id, signed, since: now, payer, fee, bytes, urgency, bid_uftns };
+        self.change(&account, |own| {
+            let passed = own.advance(next_nonce);
+            own.insert(nonce, waiting);
+            passed.into_values().collect()
+        });
+        Ok(true)
+    }
+
+    /// Returns the transaction's effective urgency. It is downgraded to `Urgency::None` if the per-payer or per-kind
+    /// limit is reached. Operator commands are never downgraded.
+    fn granted_urgency(&self, Assessment { payer, urgency, .. }: &Assessment) -> Urgency {
+        let has_place = self.payers.get(payer).is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX)
+            && self.urgencies.get(urgency).is_none_or(|alike| *alike < POOL_URGENT_MAX);
+        if has_place || *urgency == Urgency::Order { *urgency } else { Urgency::None }
+    }
+
+    /// Runs the admission checks: expiry time, per-payer limits, nonce gap and balance.
+    fn check(&self, now: TimeMs, signed: &SignedTransaction, assessment: &Assessment) -> Result<(), MempoolError> {
+        let Assessment { next_nonce: next, payer, balance, fee, bytes, urgency } = *assessment;
+        let valid_ms = signed.tx.valid_until.0.saturating_sub(now.0);
+        if valid_ms > VALIDITY_MAX_MS {
+            return Err(MempoolError::ValidTooLong { hours: valid_ms.div_ceil(3_600_000) });
+        }
+        let Payer { waiting, bytes: kept, fees, .. } = self.payers.get(&payer).copied().unwrap_or_default();
+        let is_urgent = urgency > Urgency::None;
+        let places = POOL_TRANSACTIONS_MAX.saturating_sub(self.ids.len()).div_ceil(PAYER_SHARE_DIVISOR);
+        let room = POOL_BYTES_MAX.saturating_sub(self.bytes).div_ceil(PAYER_SHARE_DIVISOR);
+        let is_full = if is_urgent {
+            waiting >= ACCOUNT_TRANSACTIONS_MAX.saturating_add(ACCOUNT_URGENT_MAX)
+        } else {
+            // This check always allows a payer's first transaction. If the pool is full, `make_room` then decides by
+            // priority.
+            waiting >= ACCOUNT_TRANSACTIONS_MAX.min(places.max(1))
+                || kept.saturating_add(bytes) > room.max(MAX_TRANSACTION_BYTES)
+        };
+        if is_full {
+            return Err(MempoolError::AccountFull { waiting });
+        }
+        let nonce = signed.tx.nonce;
+        if nonce >= next.saturating_add(ACCOUNT_TRANSACTIONS_MAX as u64) {
+            return Err(MempoolError::NonceTooFar { nonce, next });
+        }
+        let fees = Uftns(fees.0.saturating_add(fee.0));
+        if urgency < Urgency::Order && fees > balance {
+            return Err(MempoolError::Unaffordable { waiting, fees, balance });
+        }
+        Ok(())
+    }
+
+    /// Evicts lower-priority transactions if the new one does not fit otherwise.
+    fn make_room(&mut self, account: &AccountId, priority: Priority, bytes: usize) -> Result<(), MempoolError> {
+        let (mut count, mut total) = (self.ids.len(), self.bytes.saturating_add(bytes));
+        let is_full = |count: usize, total: usize| count >= POOL_TRANSACTIONS_MAX || total > POOL_BYTES_MAX;
+        let mut evicted = Vec::new();
+        for (least, other) in &self.by_priority {
+            if !is_full(count, total) || *least >= priority {
+                break;
+            }
+            let Some(own) = self.accounts.get(other).filter(|_| other != account) else { continue };
+            for (nonce, last) in own.waiting().iter().rev() {
+                if !is_full(count, total) || own.priority(*nonce, last.urgency, last.bid_uftns) >= priority {
+                    break;
+                }
+                (count, total) = (count.saturating_sub(1), total.saturating_sub(last.bytes));
+                evicted.push((*other, *nonce));
+            }
+        }
+        if is_full(count, total) {
+            return Err(MempoolError::Full);
+        }
+        self.evicted = self.evicted.saturating_add(evicted.len() as u64);
+        evicted.iter().for_each(|(other, nonce)| self.remove(other, *nonce));
+        Ok(())
+    }
+
+    /// Queues an account, unless it is already queued with at least this urgency.
+    fn advance_turn(&mut self, account: AccountId, urgency: Urgency) {
+        let turn = self.accounts.get(&account).and_then(|own| own.turn);
+        if turn.is_none_or(|(Reverse(now), _)| now < urgency) {
+            self.give_turn(account, urgency);
+        }
+    }
+
+    /// Moves an account to the back of the queue for this urgency.
+    fn give_turn(&mut self, account: AccountId, urgency: Urgency) {
+        let Some(own) = self.accounts.get_mut(&account) else { return };
+        let turn = (Reverse(urgency), self.next_ticket);
+        self.next_ticket = self.next_ticket.saturating_add(1);
+        if let Some(before) = own.turn.replace(turn) {
+            self.turns.remove(&before);
+        }
+        self.turns.insert(turn, account);
+    }
+
+    /// Selects up to `limit` candidates for the next block, round-robin across accounts and in nonce order. Selected
+    /// accounts move to the back of the queue.
+    ///
+    /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are already consumed. The
+    /// closure is called only for visited accounts.
+    pub fn candidates(
+        &mut self,
+        limit: usize,
+        mut next_nonce: impl FnMut(&AccountId) -> u64,
+    ) -> Vec<SignedTransaction> {
+        let mut chosen = Vec::new();
+        let mut served = Vec::new();
+        let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
+        let mut turns = self.turns.iter();
+        while chosen.len() < limit {
+            let next = turns.next().map(|(_, account)| {
+                served.push(*account);
+                (account, next_nonce(account))
+            });
+            let Some((account, nonce)) = next.or_else(|| queues.pop_front()) else { break };
+            if let Some(waiting) = self.accounts.get(account).and_then(|own| own.waiting().get(&nonce)) {
+                chosen.push(waiting.signed.clone());
+                queues.push_back((account, nonce.saturating_add(1)));
+            }
+        }
+        if served.len() == self.turns.len() {
+            // Every account was served. Rotate by one so that a different account starts next time.
+            served.truncate(usize::from(!chosen.is_empty()));
+        }
+        for account in served {
+            self.give_turn(account, Urgency::None);
+        }
+        chosen
+    }
+
+    /// Returns each account's next transaction if it arrived at or before `since`, up to `limit` in total.
+    ///
+    /// `next_nonce` is the same as for [`Self::candidates`].
+    pub fn next_overdue(
+        &self,
+        since: TimeMs,
+        limit: usize,
+        mut next_nonce: impl FnMut(&AccountId) -> u64,
+    ) -> Vec<SignedTransaction> {
+        let is_old = |waiting: &&Waiting| waiting.since <= since;
+        let accounts = self.turns.values().filter_map(|account| Some((account, self.accounts.get(account)?)));
+        // Read the state only for accounts that have an old transaction.
+        let old = accounts.filter(|(_, own)| own.waiting().values().next().filter(is_old).is_some());
+        let next = old.filter_map(|(account, own)| own.waiting().get(&next_nonce(account)));
+        next.filter(is_old).take(limit).map(|waiting| waiting.signed.clone()).collect()
+    }
+
+    /// Removes a transaction that can never be included.
+    pub fn remove(&mut self, account: &AccountId, nonce: u64) {
+        self.change(account, |own| own.remove(nonce).into_iter().collect());
+    }
+
+    /// Removes an account's transactions below `next_nonce`. Final blocks have consumed those nonces.
+    pub fn advance(&mut self, account: &AccountId, next_nonce: u64) {
+        self.change(account, |own| own.advance(next_nonce).into_values().collect());
+    }
+
+    /// Removes expired transactions and returns their number.
+    pub fn expire(&mut self, now: TimeMs) -> usize {
+        let before = self.len();
+        while let Some((until, account, nonce)) = self.expiries.first().copied().filter(|(until, ..)| *until < now) {
+            self.remove(&account, nonce);
+            // `remove` has already deleted this entry. Deleting it again guarantees that the loop terminates.
+            self.expiries.remove(&(until, account, nonce));
+        }
+        before - self.len()
+    }
+
+    /// Returns the number of evictions since the previous call.
+    pub const fn take_evicted(&mut self) -> u64 {
+        std::mem::replace(&mut self.evicted, 0)
+    }
+
+    /// Returns the number of pending transactions.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    /// Returns whether the pool is empty.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.ids.is_empty()
+    }
+
+    /// Returns the accounts that have pending transactions.
+    pub fn accounts(&self) -> impl Iterator<Item = &AccountId> {
+        self.accounts.keys()
+    }
+
+    /// Returns whether this transaction is pending.
+    #[must_use]
+    pub fn contains(&self, id: &TxId) -> bool {
+        self.ids.contains(id)
+    }
+
+    /// Iterates over all pending transactions in queue order.
+    pub fn iter(&self) -> impl Iterator<Item = &SignedTransaction> {
+        let own = self.turns.values().filter_map(|account| self.accounts.get(account));
+        own.flat_map(|own| own.waiting().values()).map(|waiting| &waiting.signed)
+    }
+
+    /// Returns up to `limit` transactions that arrived at or before `since`, for rebroadcast to the validators.
+    ///
+    /// Each call takes a few transactions per account and resumes after the last account of the previous call. This
+    /// avoids head-of-line blocking by transactions that cannot be included yet.
+    pub fn overdue(&mut self, since: TimeMs, limit: usize) -> Vec<SignedTransaction> {
+        let mut chosen = Vec::new();
+        let from = self.resent_to.take().or_else(|| self.turns.first_key_value().map(|(turn, _)| *turn));
+        let turns = from.into_iter().flat_map(|from| self.turns.range(from..).chain(self.turns.range(..from)));
+        for (turn, account) in turns {
+            if chosen.len() >= limit {
+                self.resent_to = Some(*turn);
+                break;
+            }
+            let own = self.accounts.get(account).into_iter().flat_map(|own| own.waiting().values());
+            let old = own.filter(|waiting| waiting.since <= since).take(RESENT_PER_ACCOUNT_MAX);
+            chosen.extend(old.map(|waiting| waiting.signed.clone()));
+        }
+        chosen.truncate(limit);
+        chosen
+    }
+
+    /// Applies `change` to an account's queue and removes the transactions it returns from all indexes.
+    fn change(&mut self, account: &AccountId, change: impl FnOnce(&mut AccountQueue) -> Vec<Waiting>) {
+        let Some(own) = self.accounts.get_mut(account) else { return };
+        let before = own.last_priority();
+        let gone = change(own);
+        let after = own.last_priority();
+        if let Some(priority) = before.filter(|_| before != after) {
+            self.by_priority.remove(&(priority, *account));
+        }
+        if let Some(priority) = after {
+            self.by_priority.insert((priority, *account));
+        } else {
+            if let Some(turn) = own.turn {
+                self.turns.remove(&turn);
+            }
+            self.accounts.remove(account);
+        }
+        for Waiting { id, signed, payer, fee, bytes, urgency, .. } in gone {
+            self.urgencies.entry(urgency).and_modify(|alike| *alike = alike.saturating_sub(1));
+            self.ids.remove(&id);
+            self.bytes = self.bytes.saturating_sub(bytes);
+            self.expiries.remove(&(signed.tx.valid_until, *account, signed.tx.nonce));
+            let Some(paid) = self.payers.get_mut(&payer) else { continue };
+            paid.waiting = paid.waiting.saturating_sub(1);
+            paid.urgent = paid.urgent.saturating_sub(usize::from(urgency > Urgency::None));
+            paid.bytes = paid.bytes.saturating_sub(bytes);
+            paid.fees = Uftns(paid.fees.0.saturating_sub(fee.0));
+            if paid.waiting == 0 {
+                self.payers.remove(&payer);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

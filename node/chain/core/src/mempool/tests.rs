@@ -1,0 +1,243 @@
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::transaction::Transaction;
+use mesh30k_ledger::types::{ChainId, Hash, Uftns};
+use proptest::prelude::*;
+
+use super::*;
+
+/// Returns the assessment for a transaction from an account with nonce 0 and a balance of 1 FTNS.
+fn assessment(signed: &SignedTransaction) -> Assessment {
+    let (payer, balance) = (signed.tx.account, Uftns::ftns(1));
+    Assessment { next_nonce: 0, payer, balance, fee: Uftns(15), bytes: 200, urgency: Urgency::None }
+}
+
+fn insert(pool: &mut Mempool, now: TimeMs, signed: SignedTransaction) -> Result<bool, MempoolError> {
+    let assessment = assessment(&signed);
+    pool.insert(now, signed.id(), signed, &assessment)
+}
+
+fn transaction(owner: u8, nonce: u64, valid_until: u64) -> SignedTransaction {
+    let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+    let account = KeyPolicy::single(SecretKey::from_seed([owner; 32]).public()).account();
+    let op = Operation::Transfer(Transfer { to: account, amount: Uftns(1), memo: String::new() });
+    Transaction::new(&context, account, nonce, TimeMs(valid_until), Uftns(1), op).sign(&[])
+}
+
+#[test]
+fn burst_leaves_capacity_for_other_accounts() {
+    let mut pool = Mempool::default();
+    for nonce in 0..ACCOUNT_TRANSACTIONS_MAX as u64 {
+        let signed = transaction(1, nonce, 9);
+        assert_eq!(insert(&mut pool, TimeMs(0), signed), Ok(true));
+    }
+    let next = transaction(1, ACCOUNT_TRANSACTIONS_MAX as u64, 9);
+    let waiting = ACCOUNT_TRANSACTIONS_MAX;
+    assert_eq!(insert(&mut pool, TimeMs(0), next), Err(MempoolError::AccountFull { waiting }));
+    let other = transaction(2, 0, 9);
+    assert_eq!(insert(&mut pool, TimeMs(0), other.clone()), Ok(true));
+    assert!(pool.candidates(2, |_| 0).contains(&other));
+}
+
+#[test]
+fn nonce_gaps_neither_fill_pool_nor_block_rebroadcast() {
+    let mut pool = Mempool::default();
+    // Nonce 0 is missing, so none of these can be included.
+    for owner in 1..=10 {
+        for nonce in 1..=ACCOUNT_TRANSACTIONS_MAX as u64 {
+            let signed = transaction(owner, nonce, 9);
+            if insert(&mut pool, TimeMs(0), signed).is_err() {
+                break;
+            }
+        }
+    }
+    assert!(pool.len() < POOL_TRANSACTIONS_MAX * 3 / 4, "{} wait", pool.len());
+    let other = transaction(11, 0, 9);
+    assert_eq!(insert(&mut pool, TimeMs(0), other.clone()), Ok(true));
+    let resent = (0..3).flat_map(|_| pool.overdue(TimeMs(0), 32)).collect::<Vec<_>>();
+    assert!(resent.len() <= 96 && resent.contains(&other));
+    assert_eq!(pool.next_overdue(TimeMs(0), 1, |_| 0), [other]);
+}
+
+#[test]
+fn nonce_reuse_is_rejected_but_resubmission_is_idempotent() {
+    let mut pool = Mempool::default();
+    let (first, second) = (transaction(1, 0, 9), transaction(1, 0, 8));
+    assert_eq!(insert(&mut pool, TimeMs(0), first.clone()), Ok(true));
+    assert_eq!(insert(&mut pool, TimeMs(0), first), Ok(false));
+    assert_eq!(insert(&mut pool, TimeMs(0), second), Err(MempoolError::NonceTaken { nonce: 0 }));
+}
+
+#[test]
+fn skipped_accounts_are_served_first_next_time() {
+    let mut pool = Mempool::default();
+    for owner in 0..10 {
+        let signed = transaction(owner, 0, 9);
+        assert_eq!(insert(&mut pool, TimeMs(u64::from(owner)), signed), Ok(true));
+    }
+    let mut seen = BTreeSet::new();
+    for _ in 0..5 {
+        let mut asked = 0;
+        let chosen = pool.candidates(2, |_| {
+            asked += 1;
+            0
+        });
+        assert_eq!((chosen.len(), asked), (2, 2));
+        seen.extend(chosen.iter().map(SignedTransaction::id));
+    }
+    assert_eq!(seen.len(), 10);
+    assert_eq!((pool.overdue(TimeMs(3), 100).len(), pool.iter().count()), (4, 10));
+}
+
+#[test]
+fn only_old_next_nonce_transactions_are_reported() {
+    let mut pool = Mempool::default();
+    let mut taken = |owner, nonce, at| {
+        let signed = transaction(owner, nonce, 99);
+        assert_eq!(insert(&mut pool, TimeMs(at), signed.clone()), Ok(true));
+        signed
+    };
+    // Only `first` and `second` qualify. The others have a consumed nonce, have a future nonce, or are too recent.
+    taken(1, 0, 1);
+    let first = taken(1, 1, 2);
+    taken(1, 2, 1);
+    taken(2, 2, 1);
+    taken(3, 1, 9);
+    let second = taken(4, 1, 5);
+    assert_eq!(pool.next_overdue(TimeMs(5), 9, |_| 1), [first.clone(), second]);
+    assert_eq!(pool.next_overdue(TimeMs(5), 1, |_| 1), [first]);
+}
+
+/// Returns a payment from the account numbered `owner`.
+fn payment(owner: u64, nonce: u64, fee_limit: u64) -> SignedTransaction {
+    let mut account = AccountId([0; 20]);
+    account.0[..8].copy_from_slice(&owner.to_be_bytes());
+    let context = ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash::ZERO };
+    let op = Operation::Transfer(Transfer { to: account, amount: Uftns(1), memo: String::new() });
+    Transaction::new(&context, account, nonce, TimeMs(9), Uftns(fee_limit), op).sign(&[])
+}
+
+/// Returns a full pool with one payment per account, all with the same fee limit.
+fn full_pool() -> Mempool {
+    let mut pool = Mempool::default();
+    for owner in 0..POOL_TRANSACTIONS_MAX as u64 {
+        assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 0, 150)), Ok(true));
+    }
+    pool
+}
+
+#[test]
+fn unincludable_or_unaffordable_transactions_are_rejected() {
+    let mut pool = Mempool::default();
+    let far = transaction(1, ACCOUNT_TRANSACTIONS_MAX as u64, 9);
+    let too_far = MempoolError::NonceTooFar { nonce: ACCOUNT_TRANSACTIONS_MAX as u64, next: 0 };
+    assert_eq!(insert(&mut pool, TimeMs(0), far), Err(too_far));
+    let long = transaction(1, 0, VALIDITY_MAX_MS + 2);
+    assert_eq!(insert(&mut pool, TimeMs(1), long), Err(MempoolError::ValidTooLong { hours: 25 }));
+    // A balance that covers two fees allows two pending transactions, regardless of their nonces.
+    let mut poor = |nonce| {
+        let signed = transaction(1, nonce, 9);
+        let assessment = Assessment { balance: Uftns(44), ..assessment(&signed) };
+        pool.insert(TimeMs(0), signed.id(), signed, &assessment)
+    };
+    assert_eq!((poor(5), poor(0)), (Ok(true), Ok(true)));
+    assert_eq!(poor(1), Err(MempoolError::Unaffordable { waiting: 2, fees: Uftns(45), balance: Uftns(44) }));
+    pool.advance(&transaction(1, 0, 9).tx.account, 1);
+    let signed = transaction(1, 1, 9);
+    let assessment = Assessment { balance: Uftns(44), ..assessment(&signed) };
+    assert_eq!(pool.insert(TimeMs(0), signed.id(), signed, &assessment), Ok(true), "a place is free again");
+}
+
+#[test]
+fn full_pool_evicts_cheapest_transaction() {
+    let mut pool = full_pool();
+    let newcomer = POOL_TRANSACTIONS_MAX as u64;
+    assert_eq!(insert(&mut pool, TimeMs(0), payment(newcomer, 0, 150)), Err(MempoolError::Full));
+    assert_eq!(insert(&mut pool, TimeMs(0), payment(newcomer, 0, 1_500)), Ok(true));
+    assert_eq!((pool.len(), pool.take_evicted()), (POOL_TRANSACTIONS_MAX, 1));
+    // A transaction behind a nonce gap ranks below every includable one, regardless of its fee limit.
+    assert_eq!(insert(&mut pool, TimeMs(0), payment(newcomer + 1, 1, 15_000)), Err(MempoolError::Full));
+}
+
+#[test]
+fn urgent_transactions_enter_full_pool_and_go_first() {
+    let mut pool = full_pool();
+    let urgent = [Urgency::Vote, Urgency::Order, Urgency::Evidence].map(|urgency| {
+        let signed = payment(POOL_TRANSACTIONS_MAX as u64 + urgency as u64, 0, 15);
+        let assessment = Assessment { urgency, ..assessment(&signed) };
+        assert_eq!(pool.insert(TimeMs(0), signed.id(), signed.clone(), &assessment), Ok(true));
+        signed
+    });
+    let [vote, order, evidence] = urgent;
+    assert_eq!(pool.candidates(3, |_| 0), [order, evidence, vote]);
+}
+
+#[test]
+fn votes_need_funds_and_have_limited_slots() {
+    let votes = |pool: &mut Mempool, voter: u64, balance| {
+        let is_taken = |nonce: &u64| {
+            let signed = payment(POOL_TRANSACTIONS_MAX as u64 + voter, *nonce, 15);
+            let assessment = Assessment { urgency: Urgency::Vote, balance, ..assessment(&signed) };
+            pool.insert(TimeMs(0), signed.id(), signed, &assessment).is_ok()
+        };
+        (0..).take_while(is_taken).count()
+    };
+    let mut pool = full_pool();
+    assert_eq!(votes(&mut pool, 0, Uftns(44)), 2, "it has the fees of two");
+    assert_eq!(votes(&mut pool, 1, Uftns::ftns(1)), ACCOUNT_URGENT_MAX);
+    let others: usize = (2..100).map(|voter| votes(&mut pool, voter, Uftns::ftns(1))).sum();
+    assert_eq!(2 + ACCOUNT_URGENT_MAX + others, POOL_URGENT_MAX);
+    pool.expire(TimeMs(10));
+    assert!(pool.urgencies.values().all(|alike| *alike == 0), "their places are free again");
+}
+
+#[test]
+fn large_transactions_are_limited_by_bytes() {
+    let mut pool = Mempool::default();
+    let mut large = |owner, nonce, fee_limit| {
+        let signed = payment(owner, nonce, fee_limit);
+        let assessment = Assessment { bytes: MAX_TRANSACTION_BYTES, ..assessment(&signed) };
+        pool.insert(TimeMs(0), signed.id(), signed, &assessment)
+    };
+    let taken = (0..ACCOUNT_TRANSACTIONS_MAX as u64).take_while(|nonce| large(0, *nonce, 150).is_ok()).count();
+    assert!(taken * MAX_TRANSACTION_BYTES <= POOL_BYTES_MAX / PAYER_SHARE_DIVISOR, "{taken} of one account");
+    let others = (1..1_000).take_while(|owner| large(*owner, 0, 150).is_ok()).count();
+    // Once the pool is full, new transactions evict those of the account with the longest queue.
+    assert!((others + taken) * MAX_TRANSACTION_BYTES >= POOL_BYTES_MAX && large(1_000, 0, 1_500).is_ok());
+    assert!(pool.bytes <= POOL_BYTES_MAX);
+}
+
+proptest! {
+    #[test]
+    fn candidates_match_reference_model(
+        entries in proptest::collection::vec((0_u8..5, 0_u64..8, 0_u64..20), 0..60),
+        ordered in 0_u64..4,
+        now in 0_u64..20,
+    ) {
+        let mut pool = Mempool::default();
+        let mut model = BTreeMap::new();
+        for (owner, nonce, until) in entries {
+            let signed = transaction(owner, nonce, until);
+            if insert(&mut pool, TimeMs(0), signed.clone()) == Ok(true) {
+                model.insert((signed.tx.account, nonce), signed);
+            }
+        }
+        let accounts: BTreeSet<AccountId> = model.keys().map(|(account, _)| *account).collect();
+        let mut expected = BTreeSet::new();
+        for account in &accounts {
+            let run = (ordered..).map_while(|nonce| model.get(&(*account, nonce)));
+            expected.extend(run.map(SignedTransaction::id));
+        }
+        let chosen: BTreeSet<TxId> = pool.candidates(1_000, |_| ordered).iter().map(SignedTransaction::id).collect();
+        prop_assert_eq!(chosen, expected);
+        for account in &accounts {
+            pool.advance(account, ordered);
+        }
+        pool.expire(TimeMs(now));
+        model.retain(|(_, nonce), signed| *nonce >= ordered && signed.tx.valid_until.0 >= now);
+        prop_assert_eq!(pool.len(), model.len());
+        prop_assert!(model.values().all(|signed| pool.contains(&signed.id())));
+    }
+}

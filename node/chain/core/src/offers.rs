@@ -1,0 +1,238 @@
+//! Snapshot discovery: decides which peers a joining node asks for a snapshot, and which offer it accepts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_consensus::finality::snapshot::VerifiedManifest;
+use mesh30k_ledger::types::{Epoch, Hash, Height, Round, TimeMs};
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+
+use crate::chunk_plan::{PER_SOURCE_MAX, SOURCES_MAX};
+
+/// Maximum number of peers asked for a snapshot before a joining node falls back to block sync.
+pub const ASKED_MAX: usize = 32;
+/// Maximum number of attempts per peer. An attempt fails if the peer does not respond or no longer has its snapshot.
+pub const TRIES_MAX: usize = 3;
+/// Delay before a failed peer is asked again, in ms.
+pub const RETRY_MS: u64 = 500;
+/// Deadline for retrying a failed peer, in ms.
+///
+/// Without a deadline, the node could wait for a retry that never happens. The peer may have disconnected. It may also
+/// be a fallback peer, which is no longer asked once enough validators are connected.
+const RETRY_WITHIN_MS: u64 = 5_000;
+/// Time to wait for more offers after the first response, in ms.
+pub const GATHER_MS: u64 = 1_000;
+
+/// A snapshot offered by a peer, with a verified certificate.
+#[derive(Clone, Debug)]
+pub struct Offer {
+    /// The snapshot's manifest.
+    pub manifest: VerifiedManifest,
+    /// The verified validator-set changes that lead to the snapshot's signers. Empty if this node already knows that
+    /// set.
+    pub validator_set_changes: Vec<ValidatorSetChange>,
+}
+
+impl Offer {
+    fn content(&self) -> Hash {
+        self.manifest.manifest().content()
+    }
+
+    fn height(&self) -> Height {
+        self.manifest.manifest().height()
+    }
+
+    fn place(&self) -> (Epoch, Round) {
+        let header = &self.manifest.manifest().header;
+        (header.epoch, header.round)
+    }
+}
+
+/// The next step for a joining node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextStep {
+    /// Wait for more responses.
+    Wait,
+    /// Use block sync, because the node is not far behind.
+    Near,
+    /// Download the snapshot with this content hash.
+    Take(Hash),
+    /// Use block sync, because no peer offers a snapshot.
+    NoOffers,
+}
+
+#[derive(Clone, Debug)]
+enum Answer {
+    Waiting,
+    Near,
+    Offer { content: Hash, offer: Box<Offer> },
+    Failed { at: TimeMs },
+    Excluded,
+}
+
+#[derive(Clone, Debug)]
+struct PeerState {
+    tries: usize,
+    answer: Answer,
+}
+
+/// Collects the snapshot offers of a joining node's peers and selects one.
+///
+/// Peers create their snapshots at different heights. Only the latest epoch and round among the offers is considered,
+/// because earlier validator sets have been replaced. Offers much older than the newest are also ignored, so that
+/// colluding peers cannot force an old snapshot on the node. Among the rest, the snapshot offered by the most peers
+/// wins, and ties go to the newest.
+#[derive(Clone, Debug)]
+pub struct Offers<P> {
+    window_blocks: u64,
+    asked: BTreeMap<P, PeerState>,
+    first_at: Option<TimeMs>,
+}
+
+impl<P: Copy + Ord> Offers<P> {
+    /// Creates an empty collection. `window_blocks` is how far a snapshot may be behind the newest offer.
+    #[must_use]
+    pub const fn new(window_blocks: u64) -> Self {
+        Self { window_blocks, asked: BTreeMap::new(), first_at: None }
+    }
+
+    /// Returns the peers to ask now. `connected` lists the candidates in order of preference. Report each response
+    /// through one of the methods below.
+    pub fn to_ask(&mut self, now: TimeMs, connected: impl IntoIterator<Item = P>) -> Vec<P> {
+        let occupied = self.asked.values().filter(|one| matches!(one.answer, Answer::Waiting | Answer::Offer { .. }));
+        let mut room = SOURCES_MAX.saturating_sub(occupied.count());
+        let mut chosen = Vec::new();
+        for peer in connected {
+            if room == 0 {
+                break;
+            }
+            let is_new = !self.asked.contains_key(&peer) && self.asked.len() < ASKED_MAX;
+            if is_new || self.asked.get(&peer).is_some_and(|one| one.may_try(now)) {
+                let one = self.asked.entry(peer).or_insert(PeerState { tries: 0, answer: Answer::Waiting });
+                one.tries = one.tries.saturating_add(1);
+                one.answer = Answer::Waiting;
+                chosen.push(peer);
+                room = room.saturating_sub(1);
+            }
+        }
+        chosen
+    }
+
+    /// Records that `peer` is only slightly ahead of this node.
+    pub fn on_near(&mut self, now: TimeMs, peer: P) {
+        self.on_answer(now, peer, Answer::Near);
+    }
+
+    /// Records a snapshot offer from `peer`.
+    pub fn on_offer(&mut self, now: TimeMs, peer: P, offer: Offer) {
+        self.on_answer(now, peer, Answer::Offer { content: offer.content(), offer: Box::new(offer) });
+    }
+
+    /// Records that `peer` did not respond or no longer has the snapshot it offered.
+    pub fn on_failed(&mut self, now: TimeMs, peer: P) {
+        if let Some(one) = self.asked.get_mut(&peer).filter(|one| !matches!(one.answer, Answer::Excluded)) {
+            one.answer = Answer::Failed { at: now };
+        }
+    }
+
+    /// Bans a peer that offered an uncertified snapshot or sent an invalid chunk.
+    pub fn exclude(&mut self, peer: P) {
+        if let Some(one) = self.asked.get_mut(&peer) {
+            one.answer = Answer::Excluded;
+        }
+    }
+
+    /// Bans all peers that offer this snapshot. Call this if the snapshot does not produce the certified state or is no
+    /// longer available.
+    pub fn refuse(&mut self, content: Hash) {
+        for peer in self.sources(content) {
+            self.exclude(peer);
+        }
+    }
+
+    /// Returns the peers that offer this snapshot.
+    #[must_use]
+    pub fn sources(&self, content: Hash) -> Vec<P> {
+        self.offers().filter(|(_, offered, _)| *offered == content).map(|(peer, ..)| peer).collect()
+    }
+
+    /// Returns one of the offers of this snapshot.
+    #[must_use]
+    pub fn offer(&self, content: Hash) -> Option<&Offer> {
+        self.offers().find(|(_, offered, _)| *offered == content).map(|(.., offer)| offer)
+    }
+
+    /// Returns whether `peer` is banned or has used up its retries.
+    #[must_use]
+    pub fn is_spent(&self, peer: &P) -> bool {
+        self.asked.get(peer).is_some_and(|one| match one.answer {
+            Answer::Excluded => true,
+            Answer::Failed { .. } => one.tries >= TRIES_MAX,
+            Answer::Waiting | Answer::Near | Answer::Offer { .. } => false,
+        })
+    }
+
+    /// Returns whether any request or retry is still outstanding.
+    #[must_use]
+    pub fn may_hear_more(&self, now: TimeMs) -> bool {
+        self.asked.values().any(|one| match one.answer {
+            Answer::Waiting => true,
+            Answer::Failed { at } => one.tries < TRIES_MAX && now.since_ms(at) < RETRY_WITHIN_MS,
+            Answer::Near | Answer::Offer { .. } | Answer::Excluded => false,
+        })
+    }
+
+    /// Returns the next step.
+    #[must_use]
+    pub fn next_step(&self, now: TimeMs) -> NextStep {
+        let is_gathered = self.first_at.is_some_and(|first| now >= first.plus_ms(GATHER_MS));
+        if let Some((content, offer)) = self.best() {
+            // One source can send all chunks of a small snapshot concurrently, so more sources would not help.
+            let is_small = offer.manifest.manifest().chunks.len() <= PER_SOURCE_MAX;
+            let is_full = self.offers().count() >= SOURCES_MAX;
+            return if is_small || is_full || is_gathered { NextStep::Take(content) } else { NextStep::Wait };
+        }
+        let is_near = self.asked.values().any(|one| matches!(one.answer, Answer::Near));
+        match (is_near, self.may_hear_more(now)) {
+            (true, more) if !more || is_gathered => NextStep::Near,
+            (false, false) if !self.asked.is_empty() => NextStep::NoOffers,
+            _ => NextStep::Wait,
+        }
+    }
+
+    fn on_answer(&mut self, now: TimeMs, peer: P, answer: Answer) {
+        if let Some(one) = self.asked.get_mut(&peer).filter(|one| matches!(one.answer, Answer::Waiting)) {
+            one.answer = answer;
+            self.first_at.get_or_insert(now);
+        }
+    }
+
+    fn offers(&self) -> impl Iterator<Item = (P, Hash, &Offer)> {
+        self.asked.iter().filter_map(|(&peer, one)| match &one.answer {
+            Answer::Offer { content, offer } => Some((peer, *content, &**offer)),
+            _ => None,
+        })
+    }
+
+    fn best(&self) -> Option<(Hash, &Offer)> {
+        let place = self.offers().map(|(.., offer)| offer.place()).max()?;
+        let in_place: Vec<_> = self.offers().filter(|(.., offer)| offer.place() == place).collect();
+        let newest = in_place.iter().map(|(.., offer)| offer.height()).max()?;
+        let oldest = Height(newest.0.saturating_sub(self.window_blocks));
+        let contents: BTreeSet<Hash> = in_place.iter().map(|(_, content, _)| *content).collect();
+        let worth = |content: &Hash| {
+            let of = || in_place.iter().filter(|(_, offered, offer)| offered == content && offer.height() >= oldest);
+            Some((of().count(), of().next()?.2.height()))
+        };
+        let best = contents.into_iter().max_by_key(worth)?;
+        Some((best, in_place.iter().find(|(_, content, _)| *content == best)?.2))
+    }
+}
+
+impl PeerState {
+    fn may_try(&self, now: TimeMs) -> bool {
+        matches!(self.answer, Answer::Failed { at } if self.tries < TRIES_MAX && now >= at.plus_ms(RETRY_MS))
+    }
+}
+
+#[cfg(test)]
+mod tests;

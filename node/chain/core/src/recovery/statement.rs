@@ -1,0 +1,116 @@
+//! Builds a validator's signed recovery statement from its store and Raft log.
+
+use mesh30k_consensus::finality::chain::MAX_UNFINAL;
+use mesh30k_consensus::finality::sign_file::SignFile;
+use mesh30k_consensus::finality::{SignLog, SignLogError, VoteKey};
+use mesh30k_consensus::raft::{LogError, RaftLog};
+use mesh30k_consensus::storage::StoreError;
+use mesh30k_ledger::block::{Block, MAX_BLOCK_BYTES};
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::execute::{BlockError, execute};
+use mesh30k_ledger::finality::{Header, Phase, Vote};
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{Overlay, StateError};
+use mesh30k_ledger::types::{Height, NodeId};
+use std::sync::Arc;
+
+use crate::restart::{SignedStatement, Statement, TailBlock};
+use crate::store::LedgerStore;
+
+/// An error from creating a recovery statement.
+#[derive(Debug, thiserror::Error)]
+pub enum StatementError {
+    /// No block is final.
+    #[error("nothing to recover: no block is final on this node yet; start a new network instead")]
+    NothingFinal,
+    /// The sign log does not allow this validator to sign the statement.
+    #[error(
+        "the sign log does not allow a statement; a validator that cannot prove its past votes must not take \
+         part in the recovery"
+    )]
+    SignLog(#[from] SignLogError),
+    /// The Raft log is unreadable or corrupt.
+    #[error("cannot read the Raft log")]
+    Log(#[from] LogError),
+    #[error("database error")]
+    Store(#[from] StoreError),
+    /// The state cannot be read.
+    #[error("cannot read the ledger state")]
+    State(#[from] StateError),
+}
+
+/// Creates this validator's recovery statement. The node must be stopped.
+///
+/// The validator votes for every remaining block in its Raft log, then records in its sign log that it will not vote in
+/// this round again. Repeated calls return the same statement.
+///
+/// # Errors
+/// Returns a [`StatementError`]. In that case no statement has been issued.
+pub fn make_statement<F: SignFile>(
+    store: &LedgerStore,
+    log: &RaftLog,
+    sign_log: &mut SignLog<F>,
+    me: NodeId,
+    key: &SecretKey,
+) -> Result<SignedStatement, StatementError> {
+    let (epoch, round) = (query::epoch(store)?, query::tip(store)?.round);
+    // Recording the maximum height makes the sign log refuse every later vote in this round.
+    let last = VoteKey { phase: Phase::First, epoch, round, height: Height(u64::MAX) };
+    if let Some(made) = store.statement()?.filter(|made| (made.statement.epoch, made.statement.round) == (epoch, round))
+    {
+        sign_log.record(last, made.statement.signing_hash())?;
+        return Ok(made);
+    }
+    let context = query::context(store)?;
+    let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
+    let last_final = store.block(tip.height)?.ok_or(StatementError::NothingFinal)?.certificate;
+    let votes = unfinal(store, log, me)?;
+    let mut tail = Vec::with_capacity(votes.len());
+    for (block, vote) in votes {
+        sign_log.record(VoteKey::of(&vote), vote.signing_hash())?;
+        tail.push(TailBlock { block, vote: vote.sign(key) });
+    }
+    let log_end = log.extent().1.map_or((0, 0), |end| (end.term, end.index));
+    let statement = Statement { context, node: me, epoch, round, last_final, log_end, tail };
+    let hash = statement.signing_hash();
+    let signed = SignedStatement { signature: key.sign(hash.as_bytes()), statement };
+    store.store_statement(&signed)?;
+    sign_log.record(last, hash)?;
+    Ok(signed)
+}
+
+/// Executes the non-final blocks in the Raft log. Returns each block with an unsigned vote for its result.
+fn unfinal(store: &LedgerStore, log: &RaftLog, me: NodeId) -> Result<Vec<(Block, Vote)>, StatementError> {
+    let from = store.final_position()?.map_or(0, |at| at.index.saturating_add(1));
+    let mut overlay = Overlay::new(store.clone());
+    let mut found = Vec::new();
+    for entry in log.entries_from(from)? {
+        let Ok(block) = decode::<Block>(&entry, MAX_BLOCK_BYTES) else { continue };
+        let execution = match execute(&overlay, &block) {
+            Ok(execution) => execution,
+            Err(BlockError::State(error)) => return Err(error.into()),
+            // Skip duplicates and blocks that do not extend the chain, as a running validator does.
+            Err(_) => continue,
+        };
+        overlay.push(Arc::new(execution.changes));
+        let Header { epoch, round, height, parent, .. } = block.header;
+        let vote = Vote {
+            phase: Phase::First,
+            context: query::context(store)?,
+            epoch,
+            round,
+            height,
+            block: block.id(),
+            parent,
+            commitment: execution.commitment.hash(),
+            lock: None,
+            validator: me,
+        };
+        found.push((block, vote));
+        if found.len() == MAX_UNFINAL {
+            break;
+        }
+    }
+    Ok(found)
+}

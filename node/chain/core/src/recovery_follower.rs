@@ -1,0 +1,158 @@
+//! Chain recovery on a node that did not receive the restart command.
+//!
+//! The node obtains the validator-set changes from a peer and verifies them from the genesis. It then accepts the
+//! blocks that the command retained and continues with the new validator set.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_consensus::finality::FinalTip;
+use mesh30k_consensus::storage::StoreError;
+use mesh30k_ledger::authority::{Authority, AuthorityError};
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::finality::Certificate;
+use mesh30k_ledger::restart::restart;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Epoch, Height, Round};
+use mesh30k_ledger::validator_set_change::{BlockResult, ValidatorSetChange};
+
+use crate::store::LedgerStore;
+
+/// A peer's proof of the current validator set. It contains consecutive validator-set changes and a certificate signed
+/// by the resulting set.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ValidatorSetProof {
+    /// The changes, oldest first.
+    pub validator_set_changes: Vec<ValidatorSetChange>,
+    /// A certificate signed by the last validator set, proving that the set has produced a block. Without it, a node
+    /// could follow a restart command that was signed but never applied.
+    ///
+    /// `None` if the peer has more changes to send. The next change then serves as the proof.
+    pub certificate: Option<Certificate>,
+}
+
+/// The reason a validator-set proof was rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ValidatorSetProofError {
+    /// The proof fails verification.
+    #[error("the validator-set changes in the proof do not link the known validator set to the proof's certificate")]
+    Authority(#[from] AuthorityError),
+    /// The last validator set has not certified a block yet.
+    #[error("the validators of epoch {epoch}, round {round} have not certified a block yet")]
+    NotInUse { epoch: Epoch, round: Round },
+    /// The change would revert a block that is final on this node.
+    #[error(
+        "the validator-set change to round {round} starts after block {last}, but block {own} is already final \
+         on this node"
+    )]
+    RevertsFinalBlock { round: Round, last: Height, own: Height },
+}
+
+/// An error from writing a validator-set change.
+#[derive(Debug, thiserror::Error)]
+pub enum ApplySetChangeError {
+    /// The state cannot be read.
+    #[error("cannot read the ledger state")]
+    State(#[from] StateError),
+    #[error("ledger storage failed")]
+    Storage(#[from] StoreError),
+}
+
+impl ValidatorSetProof {
+    /// Verifies the proof starting from the trusted validator set in `authority`, and returns the validator set after
+    /// the last change.
+    ///
+    /// Only the changes in this proof need to be in memory, regardless of the length of the chain's history.
+    ///
+    /// # Errors
+    /// Returns a [`ValidatorSetProofError`] if the proof is invalid.
+    pub fn verify(&self, mut authority: Authority) -> Result<Authority, ValidatorSetProofError> {
+        let known = authority.place();
+        let ahead = self.validator_set_changes.iter().skip_while(|handover| handover.leads_to() <= known);
+        for (number, handover) in (1..).zip(ahead) {
+            authority.pass(handover).map_err(|source| AuthorityError::ValidatorSetChange { number, source })?;
+        }
+        let Some(certificate) = &self.certificate else { return Ok(authority) };
+        authority.check(certificate)?;
+        let (epoch, round) = authority.place();
+        if (certificate.epoch, certificate.round) != (epoch, round) {
+            return Err(ValidatorSetProofError::NotInUse { epoch, round });
+        }
+        Ok(authority)
+    }
+
+    /// Returns the changes that are proven to have taken effect. The last change counts only if the proof has a
+    /// certificate.
+    fn in_use(&self) -> &[ValidatorSetChange] {
+        let unproven = usize::from(self.certificate.is_none());
+        self.validator_set_changes.get(..self.validator_set_changes.len().saturating_sub(unproven)).unwrap_or_default()
+    }
+}
+
+/// Holds a verified restart command until the node reaches the last block of the old round.
+#[derive(Debug, Default)]
+pub struct RecoveryFollower {
+    next: Option<ValidatorSetChange>,
+}
+
+impl RecoveryFollower {
+    /// Verifies a peer's proof against `authority`. `place` is this node's current epoch and round.
+    ///
+    /// Only the next validator-set change is considered; later ones are handled when the node reaches them. Returns
+    /// `true` if that change is a restart command. A change decided by vote needs no handling here, because executing
+    /// its block applies it.
+    ///
+    /// # Errors
+    /// Returns a [`ValidatorSetProofError`] and leaves the follower unchanged.
+    pub fn on_proof(
+        &mut self,
+        shown: &ValidatorSetProof,
+        authority: Authority,
+        tip: &FinalTip,
+        place: (Epoch, Round),
+    ) -> Result<bool, ValidatorSetProofError> {
+        shown.verify(authority)?;
+        let next = shown.in_use().iter().find(|handover| handover.leads_to() > place);
+        let Some(next) = next.filter(|next| matches!(next, ValidatorSetChange::Restart(_))) else { return Ok(false) };
+        let last = next.last();
+        if tip.height > last.height {
+            return Err(ValidatorSetProofError::RevertsFinalBlock {
+                round: next.leads_to().1,
+                last: last.height,
+                own: tip.height,
+            });
+        }
+        self.next = Some(next.clone());
+        Ok(true)
+    }
+
+    /// Returns whether `block` is the next block and is retained by the restart command. A retained block needs no
+    /// quorum of votes.
+    #[must_use]
+    pub fn keeps(&self, tip: &FinalTip, block: &Block, certificate: &Certificate) -> bool {
+        let Some(ValidatorSetChange::Restart(signed)) = &self.next else { return false };
+        let result = BlockResult::of(certificate);
+        let named = (result.height, result.block) == (block.header.height, block.id());
+        named && block.header.height == tip.height.next() && signed.terms.retained.contains(&result)
+    }
+
+    /// Removes and returns the pending change if `tip` is the last block before it.
+    pub fn due(&mut self, tip: &FinalTip) -> Option<ValidatorSetChange> {
+        let here = BlockResult { height: tip.height, block: tip.block, commitment: tip.commitment };
+        self.next.take_if(|next| next.last() == here)
+    }
+}
+
+impl LedgerStore {
+    /// Applies a validator-set change by writing the new set and round. The chain must be final exactly up to the old
+    /// set's last block.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn apply_set_change(&self, handover: &ValidatorSetChange) -> Result<(), ApplySetChangeError> {
+        let (epoch, round) = handover.leads_to();
+        let changes = restart(self, epoch, round, handover.validators())?;
+        Ok(self.write_set_change(&changes, handover, None)?)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,76 @@
+//! Recovery statements: a surviving validator's signed record of its last blocks and votes in a round.
+//!
+//! A statement lists the validator's last final block and the later blocks that may be final on other nodes. By signing
+//! it, the validator promises not to vote in that round again.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_consensus::finality::chain::MAX_UNFINAL;
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::finality::{Certificate, Phase, SignedVote, ValidatorSet};
+use mesh30k_ledger::keys::{Signature, verify};
+use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
+use mesh30k_ledger::types::{Epoch, Hash, NodeId, Round};
+use serde::{Deserialize, Serialize};
+
+/// A block above the last final one, and this validator's vote for it.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct TailBlock {
+    /// The block as stored in the Raft log.
+    pub block: Block,
+    /// The validator's vote. If it had not voted yet, it does so when creating the statement.
+    pub vote: SignedVote,
+}
+
+/// A validator's recovery statement: its last blocks and votes in a round.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct Statement {
+    pub context: ChainContext,
+    pub node: NodeId,
+    /// The epoch of the validator's set.
+    pub epoch: Epoch,
+    /// The round being abandoned. The validator never votes in it again.
+    pub round: Round,
+    /// The certificate of the validator's last final block.
+    pub last_final: Certificate,
+    /// Term and index of the last Raft log entry, used to find the most up-to-date log. If there are enough statements,
+    /// that log contains every committed entry.
+    pub log_end: (u64, u64),
+    /// The blocks in the Raft log above the last final block, in order.
+    pub tail: Vec<TailBlock>,
+}
+
+/// A statement signed with the validator's key.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct SignedStatement {
+    pub statement: Statement,
+    /// The validator's signature.
+    pub signature: Signature,
+}
+
+impl Statement {
+    /// Returns the hash that the validator signs.
+    #[must_use]
+    pub fn signing_hash(&self) -> Hash {
+        signing_hash(Domain::RestartStatement, &self.context, &encode(self))
+    }
+}
+
+impl SignedStatement {
+    /// Returns whether a member of `validators` signed this statement and all votes in it.
+    #[must_use]
+    pub fn is_signed_in(&self, validators: &ValidatorSet) -> bool {
+        let said = &self.statement;
+        let Some(seat) = validators.get(said.node) else { return false };
+        let own = |vote: &SignedVote, block: &Block| {
+            let of = &vote.vote;
+            let place = (of.phase, of.context, of.epoch, of.round, of.validator);
+            place == (Phase::First, said.context, said.epoch, said.round, said.node)
+                && (of.height, of.block, of.parent) == (block.header.height, block.id(), block.header.parent)
+                && vote.is_signed_by(&seat.key)
+        };
+        verify(&seat.key, said.signing_hash().as_bytes(), &self.signature)
+            && said.tail.len() <= MAX_UNFINAL
+            && said.tail.iter().all(|one| own(&one.vote, &one.block))
+    }
+}

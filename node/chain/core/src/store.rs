@@ -1,0 +1,455 @@
+//! Persistent storage of the final state, blocks and indexes. Non-final data is never written here.
+
+mod import;
+mod set_changes;
+
+use std::sync::{Arc, RwLock, RwLockReadGuard};
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_consensus::app::LogPosition;
+use mesh30k_consensus::finality::FinalTip;
+use mesh30k_consensus::storage::{KvStore, ScanLimit, StoreError, Table, WriteBatch};
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::features::validators::{ends_epoch, next_validators};
+use mesh30k_ledger::finality::{Certificate, Commitment};
+use mesh30k_ledger::outcome::{DueEvent, Outcome};
+use mesh30k_ledger::query;
+use mesh30k_ledger::smt::is_page;
+use mesh30k_ledger::state::{ChangeSet, Entry, StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, Height, TxId};
+use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
+
+use crate::restart::{SignedRestart, SignedStatement};
+use crate::state_cache::{RECORDS_BYTES, StateCache};
+use set_changes::put_set_change;
+
+const BLOCK_PREFIX: u8 = b'b';
+const TRANSACTION_PREFIX: u8 = b't';
+const ACCOUNT_PREFIX: u8 = b'a';
+/// Raft log position of the last final block, from which the node resumes after a restart.
+const POSITION_KEY: &[u8] = b"ledger/final-position";
+/// Height, id, commitment and timestamp of the last final block.
+const TIP_KEY: &[u8] = b"ledger/final-tip";
+/// Maximum size of a stored block with its outcomes, in bytes.
+pub(crate) const STORED_BLOCK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
+
+/// Marker that is set when the sign log is created. If the marker exists but the sign log does not, the sign log was
+/// lost.
+const SIGNED_KEY: &[u8] = b"ledger/has-signed";
+/// This validator's most recent recovery statement.
+const STATEMENT_KEY: &[u8] = b"ledger/statement";
+/// The most recently applied restart command.
+const RESTART_KEY: &[u8] = b"ledger/restart";
+/// Maximum size of a restart command with its statements, in bytes.
+const RESTART_BYTES_MAX: usize = 256 * 1_024 * 1_024;
+/// Number of state entries per scan.
+const STATE_PAGE: usize = 2_048;
+
+/// A final block with all data needed to prove its results.
+#[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
+pub struct StoredBlock {
+    pub block: Block,
+    /// The proof of finality.
+    pub certificate: Certificate,
+    /// The outcome of each transaction.
+    pub outcomes: Vec<Outcome>,
+    /// The events emitted by scheduled ledger actions in this block.
+    pub due: Vec<DueEvent>,
+    /// The execution result. Validators sign it in their votes.
+    pub commitment: Commitment,
+}
+
+/// A final block to be committed to storage.
+pub struct FinalBlock<'a> {
+    /// The block and its certificate.
+    pub stored: &'a StoredBlock,
+    /// The state changes to write.
+    pub changes: &'a ChangeSet,
+    pub transactions: &'a [TxId],
+    /// The block's Raft log position. `None` on observers.
+    pub position: Option<LogPosition>,
+}
+
+/// The final ledger state, stored in the node's shared database.
+///
+/// Each block is committed as one batch under a lock, so readers never see part of a block. Clones share the in-memory
+/// cache.
+#[derive(Clone)]
+pub struct LedgerStore {
+    kv: Arc<dyn KvStore>,
+    commit: Arc<RwLock<()>>,
+    cache: Arc<StateCache>,
+}
+
+impl LedgerStore {
+    /// Opens the state in `kv` with a record cache of `records_bytes` bytes.
+    #[must_use]
+    pub fn with_records(kv: Arc<dyn KvStore>, records_bytes: usize) -> Self {
+        Self { kv, commit: Arc::default(), cache: Arc::new(StateCache::new(records_bytes)) }
+    }
+
+    /// Opens the state in `kv` with a small record cache.
+    #[must_use]
+    pub fn new(kv: Arc<dyn KvStore>) -> Self {
+        Self::with_records(kv, RECORDS_BYTES)
+    }
+
+    pub(crate) fn kv(&self) -> &dyn KvStore {
+        &*self.kv
+    }
+
+    /// Rebuilds the in-memory Merkle tree pages and verifies them against the stored roots.
+    ///
+    /// Calling this is optional: the first read that needs a page does the same.
+    ///
+    /// # Errors
+    /// Fails on a storage error, or if a tree does not match its root.
+    pub fn prepare(&self) -> Result<(), StateError> {
+        self.cache.prepare(self)
+    }
+
+    /// Replaces the whole state with the genesis state, or with a verified snapshot taken at block `tip`.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn replace_state(&self, changes: &ChangeSet, tip: Option<&FinalTip>) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        self.delete_state(&mut batch, |_| true)?;
+        put_changes(&mut batch, changes);
+        if let Some(tip) = tip {
+            put_tip(&mut batch, tip);
+        }
+        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.cache.replace(changes, || self.kv.write(&batch))
+    }
+
+    fn delete_state(&self, batch: &mut WriteBatch, goes: impl Fn(&[u8]) -> bool) -> Result<(), StoreError> {
+        let mut from = Vec::new();
+        loop {
+            let page = self.kv.scan(Table::State, &from, None, ScanLimit::entries(STATE_PAGE))?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            from = [last.as_slice(), &[0]].concat();
+            for (key, _) in page.into_iter().filter(|(key, _)| goes(key)) {
+                batch.delete(Table::State, key);
+            }
+        }
+    }
+
+    /// Atomically writes a final block and its state changes.
+    ///
+    /// The write is not fsynced. The block can be recovered from the Raft log or from peers, and the single WAL keeps
+    /// writes in order.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn commit(&self, block: &FinalBlock<'_>) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        put_changes(&mut batch, block.changes);
+        self.commit_with(batch, block)
+    }
+
+    /// Like [`Self::commit`], but with an injected bug: it writes the state and the tip separately, so a crash can tear
+    /// the commit.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn commit_torn(&self, block: &FinalBlock<'_>) -> Result<(), StoreError> {
+        let mut state = WriteBatch::new();
+        put_changes(&mut state, block.changes);
+        self.kv.write(&state)?;
+        self.commit_with(WriteBatch::new(), block)
+    }
+
+    fn commit_with(&self, mut batch: WriteBatch, block: &FinalBlock<'_>) -> Result<(), StoreError> {
+        put_block(&mut batch, block.stored, block.transactions);
+        put_tip(&mut batch, &FinalTip::of(&block.stored.block.header, &block.stored.certificate));
+        if ends_epoch(block.changes) {
+            // The next epoch has its own Raft group, whose log starts with the next block.
+            batch.delete(Table::Misc, POSITION_KEY.to_vec());
+            if let Some(handover) = self.voted(block)? {
+                put_set_change(&mut batch, &handover);
+            }
+        } else if let Some(position) = block.position {
+            put_position(&mut batch, position);
+        }
+        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.cache.change(block.changes, || self.kv.write(&batch))
+    }
+
+    /// Returns the validator-set change made by the last block of an epoch.
+    ///
+    /// Returns `None` if the block's certificate lacks a quorum. Such a block was finalised by a restart command, and
+    /// that command is stored as the validator-set change instead.
+    fn voted(&self, block: &FinalBlock<'_>) -> Result<Option<ValidatorSetChange>, StoreError> {
+        let (header, certificate) = (block.stored.block.header, &block.stored.certificate);
+        let next = next_validators(block.changes).map_err(|error| corrupt("the next validator set", &error))?;
+        let unread = |error: StateError| StoreError::Corrupt { reason: error.to_string() };
+        let before = query::validators_of(self, header.epoch).map_err(unread)?.unwrap_or_default();
+        let is_certified = certificate.signatures.len() >= before.quorum();
+        let write_set_change = |validators| {
+            ValidatorSetChange::Voted(VotedSetChange { header, certificate: certificate.clone(), validators })
+        };
+        Ok(next.filter(|_| is_certified).map(write_set_change))
+    }
+
+    /// Returns a guard that blocks commits, so that several reads see the same height.
+    pub fn reading(&self) -> RwLockReadGuard<'_, ()> {
+        self.commit.read().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// Returns the height, id, commitment and timestamp of the last final block, or `None` at genesis.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn final_tip(&self) -> Result<Option<FinalTip>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Misc, TIP_KEY)? else { return Ok(None) };
+        let (height, block, commitment, time) =
+            decode(&bytes, 256).map_err(|error| corrupt("the last final block", &error))?;
+        Ok(Some(FinalTip { height, block, commitment, time }))
+    }
+
+    /// Returns the Raft log position of the last final block.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn final_position(&self) -> Result<Option<LogPosition>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Misc, POSITION_KEY)? else { return Ok(None) };
+        let (term, index) =
+            decode(&bytes, 64).map_err(|error| corrupt("the log position of the last block", &error))?;
+        Ok(Some(LogPosition { term, index }))
+    }
+
+    /// Advances the position from which the Raft log is replayed after a restart. Used when the state has advanced
+    /// through block sync instead of the log.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn advance_position(&self, position: LogPosition) -> Result<(), StoreError> {
+        if self.final_position()? >= Some(position) {
+            return Ok(());
+        }
+        let mut batch = WriteBatch::new();
+        put_position(&mut batch, position);
+        self.kv.write(&batch)
+    }
+
+    /// Returns whether this node has ever created a sign log.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn has_signed(&self) -> Result<bool, StoreError> {
+        Ok(self.kv.get(Table::Misc, SIGNED_KEY)?.is_some())
+    }
+
+    /// Records that the sign log has been created.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn mark_signed(&self) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        batch.put(Table::Misc, SIGNED_KEY.to_vec(), Vec::new());
+        self.kv.write(&batch)
+    }
+
+    /// Stores this validator's recovery statement.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn store_statement(&self, statement: &SignedStatement) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        batch.put(Table::Misc, STATEMENT_KEY.to_vec(), encode(statement));
+        self.kv.write(&batch)
+    }
+
+    /// Returns this validator's most recent recovery statement.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn statement(&self) -> Result<Option<SignedStatement>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Misc, STATEMENT_KEY)? else { return Ok(None) };
+        decode(&bytes, RESTART_BYTES_MAX).map(Some).map_err(|error| corrupt("the recovery statement", &error))
+    }
+
+    /// Atomically writes a validator-set change and its state changes. Also stores the restart command, if one is
+    /// given.
+    ///
+    /// The stored log position is cleared, because the new round has its own Raft group and log.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn write_set_change(
+        &self,
+        changes: &ChangeSet,
+        handover: &ValidatorSetChange,
+        order: Option<&SignedRestart>,
+    ) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        put_changes(&mut batch, changes);
+        batch.delete(Table::Misc, POSITION_KEY.to_vec());
+        put_set_change(&mut batch, handover);
+        if let Some(order) = order {
+            batch.put(Table::Misc, RESTART_KEY.to_vec(), encode(order));
+        }
+        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.cache.change(changes, || self.kv.write(&batch))
+    }
+
+    /// Returns the restart command most recently applied on this node.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn last_restart(&self) -> Result<Option<SignedRestart>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Misc, RESTART_KEY)? else { return Ok(None) };
+        decode(&bytes, RESTART_BYTES_MAX).map(Some).map_err(|error| corrupt("the restart command", &error))
+    }
+
+    /// Returns the final block at `height`, if it is stored.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn block(&self, height: Height) -> Result<Option<StoredBlock>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Blocks, &block_key(height))? else { return Ok(None) };
+        decode(&bytes, STORED_BLOCK_BYTES_MAX).map(Some).map_err(|error| corrupt("a block", &error))
+    }
+
+    /// Returns the block height and the index within the block of a final transaction.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn transaction(&self, id: &TxId) -> Result<Option<(Height, usize)>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Blocks, &prefixed(TRANSACTION_PREFIX, id.as_bytes()))? else {
+            return Ok(None);
+        };
+        let (height, index): (u64, u32) = decode(&bytes, 64).map_err(|error| corrupt("an index entry", &error))?;
+        Ok(Some((Height(height), index as usize)))
+    }
+
+    /// Returns the positions of the last `limit` transactions that `account` sent or received, newest first.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn history(&self, account: &AccountId, limit: usize) -> Result<Vec<(Height, usize)>, StoreError> {
+        let prefix = prefixed(ACCOUNT_PREFIX, &account.0);
+        let found = self.kv.scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(limit))?;
+        Ok(found.iter().filter_map(|(key, _)| history_place(key)).collect())
+    }
+}
+
+impl StateRead for LedgerStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        let mut found = None;
+        self.view(key, &mut |value| found = Some(value.to_vec()))?;
+        Ok(found)
+    }
+
+    fn view(&self, key: &[u8], see: &mut dyn FnMut(&[u8])) -> Result<(), StateError> {
+        if is_page(key) {
+            return self.cache.view_page(self, key, see);
+        }
+        let stored = || self.kv.get(Table::State, key).map_err(|error| StateError::Storage(error.to_string()));
+        self.cache.view_record(key, see, stored)
+    }
+
+    fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
+        let (mut records, mut places) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        for (place, key) in keys.iter().enumerate() {
+            if is_page(key) {
+                self.view(key, &mut |page| see(place, page))?;
+            } else {
+                records.push(*key);
+                places.push(place);
+            }
+        }
+        let see = &mut |at: usize, value: &[u8]| {
+            if let Some(place) = places.get(at) {
+                see(*place, value);
+            }
+        };
+        self.cache.view_records(&records, see, |missing| {
+            self.kv.get_many(Table::State, missing).map_err(|error| StateError::Storage(error.to_string()))
+        })
+    }
+
+    fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, StateError> {
+        let from = if from > prefix { from } else { prefix };
+        self.kv
+            .scan_prefix(Table::State, prefix, from, ScanLimit::entries(limit))
+            .map_err(|error| StateError::Storage(error.to_string()))
+    }
+}
+
+/// Adds `changes` to the batch, except for tree pages, which are not persisted.
+fn put_changes(batch: &mut WriteBatch, changes: &ChangeSet) {
+    for (key, value) in changes.iter().filter(|(key, _)| !is_page(key)) {
+        match value {
+            Some(value) => batch.put(Table::State, key.clone(), value.clone()),
+            None => batch.delete(Table::State, key.clone()),
+        };
+    }
+}
+
+fn put_tip(batch: &mut WriteBatch, tip: &FinalTip) {
+    batch.put(Table::Misc, TIP_KEY.to_vec(), encode(&(tip.height, tip.block, tip.commitment, tip.time)));
+}
+
+fn put_position(batch: &mut WriteBatch, position: LogPosition) {
+    batch.put(Table::Misc, POSITION_KEY.to_vec(), encode(&(position.term, position.index)));
+}
+
+fn put_block(batch: &mut WriteBatch, stored: &StoredBlock, transactions: &[TxId]) {
+    let height = stored.block.header.height;
+    batch.put(Table::Blocks, block_key(height), encode(stored));
+    let mut index_entries = Vec::new();
+    for (index, (id, signed)) in transactions.iter().zip(&stored.block.transactions).enumerate() {
+        let index = u32::try_from(index).unwrap_or(u32::MAX);
+        index_entries.push((prefixed(TRANSACTION_PREFIX, id.as_bytes()), encode(&(height.0, index))));
+        let accounts = touched(signed).into_iter();
+        index_entries.extend(accounts.map(|account| (history_key(&account, height, index), Vec::new())));
+    }
+    // RocksDB inserts sorted keys faster, because it can place each key after the previous one without a search.
+    index_entries.sort_unstable();
+    for (key, value) in index_entries {
+        batch.put(Table::Blocks, key, value);
+    }
+}
+
+/// Returns the accounts whose history includes this transaction.
+fn touched(signed: &mesh30k_ledger::transaction::SignedTransaction) -> Vec<AccountId> {
+    let mut accounts = vec![signed.tx.account];
+    accounts.extend(signed.tx.op.receivers());
+    accounts.sort_unstable();
+    accounts.dedup();
+    accounts
+}
+
+fn prefixed(prefix: u8, rest: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(rest.len() + 1);
+    key.push(prefix);
+    key.extend_from_slice(rest);
+    key
+}
+
+fn block_key(height: Height) -> Vec<u8> {
+    prefixed(BLOCK_PREFIX, &height.0.to_be_bytes())
+}
+
+/// Returns the key of an entry in an account's history. The bits of the height and index are inverted, so that a
+/// forward scan returns the newest entry first.
+fn history_key(account: &AccountId, height: Height, index: u32) -> Vec<u8> {
+    let mut key = prefixed(ACCOUNT_PREFIX, &account.0);
+    key.extend_from_slice(&(!height.0).to_be_bytes());
+    key.extend_from_slice(&(!index).to_be_bytes());
+    key
+}
+
+fn history_place(key: &[u8]) -> Option<(Height, usize)> {
+    let place = key.get(key.len().checked_sub(12)?..)?;
+    let height = u64::from_be_bytes(place.get(..8)?.try_into().ok()?);
+    let index = u32::from_be_bytes(place.get(8..)?.try_into().ok()?);
+    Some((Height(!height), (!index) as usize))
+}
+
+fn corrupt(what: &str, error: &mesh30k_ledger::codec::CodecError) -> StoreError {
+    StoreError::Corrupt { reason: format!("cannot decode {what}: {error}") }
+}

@@ -1,0 +1,132 @@
+//! Crash-safe storage of an archive import.
+//!
+//! Blocks and state are written incrementally and take effect atomically with the last write. Until then, a marker key
+//! indicates that the partial import must be rolled back after a crash.
+
+use mesh30k_consensus::finality::FinalTip;
+use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, WriteBatch};
+use mesh30k_ledger::range_audit::RANGE_PREFIX;
+use mesh30k_ledger::state::ChangeSet;
+use mesh30k_ledger::types::{Height, TxId};
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+
+use super::set_changes::put_set_change;
+use super::{BLOCK_PREFIX, LedgerStore, STATE_PAGE, StoredBlock, put_block, put_changes, put_tip};
+
+/// Marker that is present while an import is in progress.
+const IMPORT_KEY: &[u8] = b"ledger/import";
+/// Number of blocks per scan.
+const BLOCK_PAGE: usize = 1_024;
+
+impl LedgerStore {
+    /// Returns the start of the contiguous range of stored blocks that ends at `last`, or `None` if `last` is not
+    /// stored.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn kept_from(&self, last: Height) -> Result<Option<Height>, StoreError> {
+        let (mut from, mut first, mut expected) = (vec![BLOCK_PREFIX], None, None);
+        loop {
+            let page = self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, ScanLimit::entries(BLOCK_PAGE))?;
+            let Some((end, _)) = page.last() else { break };
+            from = [end.as_slice(), &[0]].concat();
+            for (key, _) in &page {
+                let height = key.get(1..).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes).map(Height);
+                if height != expected {
+                    first = height;
+                }
+                expected = height.map(Height::next);
+            }
+        }
+        Ok(first.filter(|_| expected == Some(last.next())))
+    }
+
+    /// Marks the start of an import. The ledger must contain only the genesis.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn begin_import(&self) -> Result<(), StoreError> {
+        self.roll_back_import()?;
+        let mut batch = WriteBatch::new();
+        batch.put(Table::Misc, IMPORT_KEY.to_vec(), Vec::new());
+        self.kv.write(&batch)
+    }
+
+    /// Writes a verified block and its index entries.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn put_imported(&self, stored: &StoredBlock, transactions: &[TxId]) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        put_block(&mut batch, stored, transactions);
+        self.kv.write(&batch)
+    }
+
+    /// Writes a node of the block MMR (Merkle mountain range).
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn put_imported_node(&self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        batch.put(Table::State, key, value);
+        self.kv.write(&batch)
+    }
+
+    /// Reads a node written by [`Self::put_imported_node`].
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn imported_node(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.kv.get(Table::State, key)
+    }
+
+    /// Commits the import: deletes the genesis state and writes the imported state. The MMR nodes that were already
+    /// written are kept.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn finish_import(
+        &self,
+        changes: &ChangeSet,
+        tip: &FinalTip,
+        validator_set_changes: &[ValidatorSetChange],
+    ) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        self.delete_state(&mut batch, |key| !key.starts_with(RANGE_PREFIX))?;
+        put_changes(&mut batch, changes);
+        put_tip(&mut batch, tip);
+        validator_set_changes.iter().for_each(|handover| put_set_change(&mut batch, handover));
+        batch.delete(Table::Misc, IMPORT_KEY.to_vec());
+        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.cache.replace(changes, || self.kv.write(&batch))
+    }
+
+    /// Rolls back an unfinished import, and returns whether there was one.
+    ///
+    /// It deletes all blocks and block MMR nodes, since the genesis state has neither.
+    ///
+    /// # Errors
+    /// Fails on a storage error. The next call resumes the rollback.
+    pub fn roll_back_import(&self) -> Result<bool, StoreError> {
+        if self.kv.get(Table::Misc, IMPORT_KEY)?.is_none() {
+            return Ok(false);
+        }
+        for (table, prefix) in [(Table::Blocks, &[][..]), (Table::State, RANGE_PREFIX)] {
+            loop {
+                let page = self.kv.scan_prefix(table, prefix, prefix, ScanLimit::entries(STATE_PAGE))?;
+                if page.is_empty() {
+                    break;
+                }
+                let mut batch = WriteBatch::new();
+                for (key, _) in page {
+                    batch.delete(table, key);
+                }
+                self.kv.write(&batch)?;
+            }
+        }
+        let mut batch = WriteBatch::new();
+        batch.delete(Table::Misc, IMPORT_KEY.to_vec());
+        self.kv.write(&batch)?;
+        Ok(true)
+    }
+}

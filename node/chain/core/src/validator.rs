@@ -1,0 +1,260 @@
+//! Validator role: executes the finality tracker's actions, signs votes and proposes blocks.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mesh30k_consensus::finality::sign_file::{DiskSignFile, SignFile};
+use mesh30k_consensus::finality::{
+    ChainAction, Decision, Evidence, HaltReport, SignLog, SignLogError, TermKey, TrackerConfig, VoteKey,
+};
+use mesh30k_ledger::block::{Block, MAX_TRANSACTIONS};
+use mesh30k_ledger::execute::{Selection, select};
+use mesh30k_ledger::finality::{Header, SignedVote, Vote};
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::query;
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs};
+
+use crate::app::SharedCore;
+use crate::core::{Finalized, StorageFailed};
+use crate::mempool::Mempool;
+use crate::signature_cache::SignatureCache;
+
+/// A side effect that the caller must perform after the validator has executed an action.
+#[derive(Debug)]
+pub enum Effect {
+    /// Send this vote to all other validators. If the message is lost, they request the vote again.
+    SendVote(Box<SignedVote>),
+    /// A block has been finalised and stored.
+    Finalized(Box<Finalized>),
+    /// Request the votes or the certificate for this height from the other validators.
+    AskForVotes {
+        height: Height,
+        /// Attempt number, starting at 0. Used to rotate between peers.
+        attempt: u32,
+    },
+    /// This validator has stopped signing for the given reason. Report it to the operator.
+    StopSigning(String),
+    /// Store and gossip this evidence.
+    Report(Box<Evidence>),
+    /// Write the halt report and stop serving.
+    Halt(Box<HaltReport>),
+}
+
+/// The leader's next step.
+#[derive(Debug)]
+pub enum Proposal {
+    /// Submit this block to Raft.
+    Block(Box<Block>),
+    /// Transfer leadership.
+    StepDown {
+        /// The next validator in the set.
+        to: NodeId,
+    },
+    /// Wait for new input, or until the deadline.
+    Wait {
+        /// The time at which to decide again even without new input.
+        until: Option<TimeMs>,
+    },
+}
+
+/// The signing side of a validator. It owns the key and the sign log.
+pub struct Validator<F: SignFile = DiskSignFile> {
+    me: NodeId,
+    key: SecretKey,
+    context: ChainContext,
+    shared: Arc<SharedCore>,
+    /// `None` if this validator only follows the chain and never signs.
+    sign_log: Option<SignLog<F>>,
+    /// The last Raft term that this validator led. The flag is true if it may sign block headers in that term.
+    led_term: Option<(u64, bool)>,
+}
+
+impl<F: SignFile> Validator<F> {
+    /// Creates a validator on a shared core. Without a sign log, it follows the chain but never signs.
+    pub const fn new(
+        me: NodeId,
+        key: SecretKey,
+        context: ChainContext,
+        shared: Arc<SharedCore>,
+        sign_log: Option<SignLog<F>>,
+    ) -> Self {
+        Self { me, key, context, shared, sign_log, led_term: None }
+    }
+
+    /// Executes queued actions in order until one yields an [`Effect`] or none is left. Blocks on disk I/O while it
+    /// records a vote.
+    ///
+    /// # Errors
+    /// Fails on a storage error, after which the process must exit.
+    pub fn next_effect(&mut self) -> Result<Option<Effect>, StorageFailed> {
+        loop {
+            let action = self.shared.core().next_action();
+            let Some(action) = action else { return Ok(None) };
+            if let Some(effect) = self.execute_action(action)? {
+                return Ok(Some(effect));
+            }
+        }
+    }
+
+    fn execute_action(&mut self, action: ChainAction) -> Result<Option<Effect>, StorageFailed> {
+        Ok(match action {
+            ChainAction::SignAndSendVote { vote } => self.sign(vote),
+            ChainAction::Finalize { height, certificate } => {
+                let _span = crate::block_span(height, certificate.block).entered();
+                let now = self.shared.now();
+                let mut core = self.shared.core();
+                core.proposer.on_final(now);
+                Some(Effect::Finalized(Box::new(core.finalize(height, certificate)?)))
+            }
+            ChainAction::RequestVotes { height, attempt } => Some(Effect::AskForVotes { height, attempt }),
+            ChainAction::OwnVoteSeen { vote } => {
+                let log = self.sign_log.as_mut();
+                let witnessed = log.map(|log| log.witness(VoteKey::of(&vote), vote.signing_hash()));
+                witnessed.and_then(Result::err).map(|error| self.stop_signing(&error))
+            }
+            ChainAction::Report { evidence } => Some(Effect::Report(evidence)),
+            ChainAction::Halt { report } => Some(Effect::Halt(report)),
+        })
+    }
+
+    /// Signs a vote after recording it durably in the sign log.
+    fn sign(&mut self, vote: Vote) -> Option<Effect> {
+        let log = self.sign_log.as_mut()?;
+        if let Err(error) = log.record(VoteKey::of(&vote), vote.signing_hash()) {
+            return Some(self.stop_signing(&error));
+        }
+        let signed = vote.sign(&self.key);
+        let now = self.shared.now();
+        self.shared.core().push(|tracker| tracker.on_signed(now, signed));
+        Some(Effect::SendVote(Box::new(signed)))
+    }
+
+    fn stop_signing(&self, error: &SignLogError) -> Effect {
+        tracing::error!(%error, "validator stopped signing");
+        self.shared.core().tracker.stop_voting();
+        Effect::StopSigning(error.to_string())
+    }
+
+    /// Returns whether [`Self::record_leadership`] has yet to be called for `term`.
+    #[must_use]
+    pub fn is_new_leader(&self, term: u64) -> bool {
+        self.led_term.is_none_or(|(known, _)| known != term)
+    }
+
+    /// Records in the sign log that this node is the leader of `term`. This prevents double signing: after a process
+    /// restart, the node will not sign block headers in that term again. Blocks on disk I/O.
+    ///
+    /// If the sign log refuses the term, the validator [steps down](Proposal::StepDown) instead of proposing. In
+    /// read-only mode this call does nothing.
+    pub fn record_leadership(&mut self, term: u64) {
+        let key = {
+            let core = self.shared.core();
+            if core.is_read_only() {
+                return;
+            }
+            let TrackerConfig { epoch, round, .. } = *core.tracker.config();
+            TermKey { epoch, round, term }
+        };
+        let noted = self.sign_log.as_mut().map(|log| log.record_term(key));
+        if let Some(Err(error)) = &noted {
+            tracing::error!(%error, "validator cannot propose in this term");
+        }
+        self.led_term = Some((term, matches!(noted, Some(Ok(())))));
+    }
+
+    /// Builds and signs a block if one is due.
+    ///
+    /// This node must be the leader of `term` and must have called [`Self::record_leadership`] for it. A returned block
+    /// counts as proposed, so the caller must submit it to Raft.
+    ///
+    /// # Errors
+    /// Fails on a storage error, after which the process must exit.
+    pub fn propose(
+        &self,
+        term: u64,
+        pool: &Mutex<Mempool>,
+        signatures: &SignatureCache,
+    ) -> Result<Proposal, StorageFailed> {
+        let failed = |error: StateError| StorageFailed(error.to_string());
+        let now = self.shared.now();
+        let mut core = self.shared.core();
+        if core.is_read_only() {
+            return Ok(Proposal::Wait { until: None });
+        }
+        let next_due = query::next_due(core.state()).map_err(failed)?;
+        let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting();
+        let pause = |until| Ok(Proposal::Wait { until });
+        // Decide whether to propose in two steps. First use the mempool size, which is cheap but may include
+        // transactions in non-final blocks. Then use the actual candidates.
+        let pooled = pool.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let waiting = pooled.saturating_sub(core.unfinal_transactions()).max(pooled.min(1));
+        match core.decide(now, term, may_sign, waiting, next_due) {
+            Decision::Propose { .. } => {}
+            Decision::Wait { until, .. } => return pause(until),
+            Decision::StepDown => {
+                core.proposer.stepped_down(now, term);
+                let next = self.next_validator(core.state()).map_err(failed)?;
+                return next.map_or_else(|| pause(None), |to| Ok(Proposal::StepDown { to }));
+            }
+        }
+        let candidates = {
+            let state = core.state();
+            let next_nonce = |account: &AccountId| query::next_nonce(state, account).unwrap_or(0);
+            pool.lock().unwrap_or_else(PoisonError::into_inner).candidates(MAX_TRANSACTIONS, next_nonce)
+        };
+        let time = match core.decide(now, term, may_sign, candidates.len(), next_due) {
+            Decision::Propose { time, .. } => time,
+            Decision::Wait { until, .. } => return pause(until),
+            // Not expected: the first decision was made under the same lock.
+            Decision::StepDown => return pause(None),
+        };
+        let (state, tip) = (core.state().clone(), core.tip_header());
+        drop(core);
+        let chosen = self.shared.work(|| select(&state, time, candidates, signatures)).map_err(failed)?;
+        drop_unincludable(&chosen, pool);
+        let mut core = self.shared.core();
+        if core.tip_header() != tip {
+            // The tip changed during selection, so a block on the old tip would be a no-op.
+            return pause(Some(now));
+        }
+        let block = self.build(core.state(), chosen, term, time).map_err(failed)?;
+        core.proposer.proposed(now, term, block.header.height, block.transactions.len());
+        Ok(Proposal::Block(Box::new(block)))
+    }
+
+    /// Returns the validator after this one in the set, wrapping around. Rotating through the set prevents two halted
+    /// validators from passing leadership back and forth forever.
+    fn next_validator(&self, state: &dyn StateRead) -> Result<Option<NodeId>, StateError> {
+        let nodes: Vec<NodeId> = query::validator_set(state)?.0.iter().map(|validator| validator.node).collect();
+        let after_me = nodes.iter().skip_while(|node| **node != self.me).skip(1);
+        Ok(after_me.chain(&nodes).find(|node| **node != self.me).copied())
+    }
+
+    fn build(&self, state: &dyn StateRead, chosen: Selection, term: u64, time: TimeMs) -> Result<Block, StateError> {
+        let tip = query::tip(state)?;
+        let header = Header {
+            chain: self.context.chain,
+            epoch: query::epoch(state)?,
+            round: tip.round,
+            height: tip.height.next(),
+            parent: tip.block,
+            tx_root: Block::transactions_root(&chosen.included),
+            parent_state_root: tip.state_root,
+            next_validators_hash: query::next_validator_set(state)?.hash(),
+            time,
+            term,
+            proposer: self.me,
+            reset: None,
+        };
+        Ok(Block::sign(header, chosen.included, &self.context, &self.key))
+    }
+}
+
+/// Removes permanently invalid transactions from the mempool.
+fn drop_unincludable(chosen: &Selection, pool: &Mutex<Mempool>) {
+    for (signed, rejection) in chosen.refused.iter().filter(|(_, rejection)| !rejection.is_premature()) {
+        tracing::info!(id = %signed.id(), %rejection, "dropping transaction that can never be included");
+        pool.lock().unwrap_or_else(PoisonError::into_inner).remove(&signed.tx.account, signed.tx.nonce);
+    }
+}

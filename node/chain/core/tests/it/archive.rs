@@ -1,0 +1,417 @@
+//! Archive tests: an import reproduces the exporting node's ledger and rejects anything uncertified.
+#![allow(unreachable_pub)]
+
+use std::sync::{Arc, LazyLock};
+
+use mesh30k_chain_core::{ArchiveError, FinalBlock, History, LedgerStore, StoredBlock};
+use mesh30k_consensus::finality::snapshot::Assembler;
+use mesh30k_consensus::storage::{FlushMode, KvStore as _, MemDisk, ScanLimit, Table};
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::execute::execute;
+use mesh30k_ledger::export::ImportError;
+use mesh30k_ledger::features::topology::NodeRegistration;
+use mesh30k_ledger::finality::{Certificate, Header, Phase, Validator, ValidatorSet, Vote};
+use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools};
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::parameters::Parameters;
+use mesh30k_ledger::query;
+use mesh30k_ledger::records::Regions;
+use mesh30k_ledger::signing::KeyedSignature;
+use mesh30k_ledger::transaction::Transaction;
+use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, Uftns};
+use mesh30k_ledger::validator_set_change::{RestartTerms, SignedRestartTerms, ValidatorSetChange};
+use proptest::prelude::*;
+use proptest::sample::Index;
+
+fn key(n: u8) -> SecretKey {
+    SecretKey::from_seed([n; 32])
+}
+
+fn account(n: u8) -> AccountId {
+    KeyPolicy::single(key(n).public()).account()
+}
+
+fn genesis(chain: &str) -> Genesis {
+    let registration = NodeRegistration {
+        transport_key: vec![1; 38],
+        host_key: key(9).public(),
+        store_id: Hash::ZERO,
+        addresses: vec![],
+        region: "DE".parse().unwrap(),
+    };
+    let owner =
+        |n| GenesisAccount { policy: KeyPolicy::single(key(n).public()), balance: Uftns::ftns(1_000), region: None };
+    Genesis {
+        chain: ChainId::new(chain).unwrap(),
+        time: TimeMs(1),
+        validators: ValidatorSet(vec![Validator { node: NodeId(1), key: key(9).public(), account: account(1) }]),
+        nodes: vec![GenesisNode { account: account(1), registration, renewable_ppm: 0 }],
+        accounts: (1..=3).map(owner).collect(),
+        operators: Operators { threshold: 1, keys: vec![key(9).public()] },
+        parameters: Parameters::default(),
+        regions: Regions::default(),
+        pools: GenesisPools::default(),
+        supply_cap: Uftns::ftns(1_000_000),
+        roles: Vec::new(),
+    }
+}
+
+/// Returns a store that contains only the genesis.
+fn newcomer(genesis: &Genesis) -> LedgerStore {
+    let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
+    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+    store
+}
+
+/// Finalises one more block, in which account 1 pays account 2.
+fn step(store: &LedgerStore, genesis: &Genesis) {
+    step_by(store, genesis, &key(9));
+}
+
+/// Like `step`, but signs with `validator`, the key of the only validator.
+fn step_by(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey) {
+    let context = genesis.context();
+    let (epoch, validators) = (query::epoch(store).unwrap(), query::validator_set(store).unwrap());
+    let (tip, nonce) = (query::tip(store).unwrap(), query::next_nonce(store, &account(1)).unwrap());
+    let op = Operation::Transfer(Transfer { to: account(2), amount: Uftns(500), memo: String::new() });
+    let tx = Transaction::new(&context, account(1), nonce, TimeMs(1_000_000), Uftns::ftns(1), op);
+    let header = Header {
+        chain: context.chain,
+        epoch,
+        round: tip.round,
+        height: tip.height.next(),
+        parent: tip.block,
+        tx_root: Hash::ZERO,
+        parent_state_root: tip.state_root,
+        next_validators_hash: validators.hash(),
+        time: tip.time.plus_ms(100),
+        term: 1,
+        proposer: NodeId(1),
+        reset: None,
+    };
+    let block = Block::sign(header, vec![tx.sign(&[&key(1)])], &context, validator);
+    let done = execute(store, &block).unwrap();
+    assert!(done.outcomes.iter().all(mesh30k_ledger::outcome::Outcome::is_executed));
+    let vote = Vote {
+        phase: Phase::First,
+        context,
+        epoch,
+        round: tip.round,
+        height: block.header.height,
+        block: done.block,
+        parent: block.header.parent,
+        commitment: done.commitment.hash(),
+        lock: None,
+        validator: NodeId(1),
+    };
+    let certificate = Certificate::assemble(&[vote.sign(validator)]).unwrap();
+    let stored =
+        StoredBlock { block, certificate, outcomes: done.outcomes, due: done.due, commitment: done.commitment };
+    let (changes, transactions) = (&done.changes, done.transactions.as_slice());
+    store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
+}
+
+fn archived(store: &LedgerStore) -> Vec<String> {
+    written(store, History::Kept)
+}
+
+fn written(store: &LedgerStore, history: History) -> Vec<String> {
+    let mut lines = Vec::new();
+    store.archive(history, |line| lines.push(line)).unwrap();
+    lines
+}
+
+fn read(store: &LedgerStore, genesis: &Genesis, lines: &[String]) -> Result<Height, ArchiveError> {
+    store.read_archive(genesis, lines.iter().map(Ok)).map(|tip| tip.height)
+}
+
+#[test]
+fn imported_state_continues_like_original() {
+    let genesis = genesis("archive");
+    let old = newcomer(&genesis);
+    assert!(matches!(old.archive(History::Kept, drop), Err(ArchiveError::NothingFinal)));
+    (0..5).for_each(|_| step(&old, &genesis));
+    let lines = written(&old, History::StateOnly);
+    let new = newcomer(&genesis);
+    assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(5));
+    assert!(matches!(new.archive(History::StateOnly, drop), Err(ArchiveError::NoProof(Height(5)))));
+    assert_eq!((new.final_tip().unwrap(), archived_state(&new)), (old.final_tip().unwrap(), archived_state(&old)));
+    for store in [&old, &new] {
+        step(store, &genesis);
+    }
+    assert_eq!(query::tip(&new).unwrap(), query::tip(&old).unwrap());
+    assert!(matches!(read(&new, &genesis, &lines), Err(ArchiveError::NotNew(Height(6)))));
+}
+
+/// Reading a snapshot does not block commits, and commits do not change the snapshot.
+#[test]
+fn snapshot_is_isolated_from_new_blocks() {
+    let genesis = genesis("archive");
+    let (old, new) = (newcomer(&genesis), newcomer(&genesis));
+    old.with_snapshot(genesis.context(), |view| assert!(view.is_none(), "the genesis needs none")).unwrap();
+    (0..3).for_each(|_| step(&old, &genesis));
+    let shown = old.with_snapshot(genesis.context(), |view| {
+        let view = view.unwrap();
+        (0..2).for_each(|_| step(&old, &genesis));
+        let manifest = view.manifest.clone().verify(&genesis.context(), &genesis.validators, Height(0)).unwrap();
+        let (mut assembler, mut pairs, chunks) = (Assembler::new(manifest), Vec::new(), view.manifest.chunks.len());
+        for index in 0..chunks {
+            pairs.extend(assembler.on_chunk(index, &view.chunk(index).unwrap().unwrap()).unwrap());
+        }
+        assert!(view.chunk(chunks).unwrap().is_none());
+        assert_eq!(new.install_snapshot(assembler, pairs).unwrap().height, Height(3));
+    });
+    shown.unwrap();
+    assert_eq!(query::tip(&old).unwrap().height, Height(5));
+}
+
+/// Exports the state without an archive header. The header needs the last block, which is not stored after a state-only
+/// import.
+fn archived_state(store: &LedgerStore) -> Vec<String> {
+    let mut lines = Vec::new();
+    mesh30k_ledger::export::export(store, |line| lines.push(line)).unwrap();
+    lines
+}
+
+/// Returns a restart command that replaces the only validator's key after the last block of `store`.
+fn handed_over(store: &LedgerStore, genesis: &Genesis) -> ValidatorSetChange {
+    ordered(store, genesis, &key(8), Epoch(1))
+}
+
+/// Returns a restart command that starts a round with `validator` as the only validator.
+fn ordered(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, epoch: Epoch) -> ValidatorSetChange {
+    let base = store.block(query::tip(store).unwrap().height).unwrap().unwrap().certificate;
+    let seat = Validator { node: NodeId(1), key: validator.public(), account: account(1) };
+    let terms = RestartTerms {
+        context: genesis.context(),
+        base,
+        retained: Vec::new(),
+        epoch,
+        round: Round(1),
+        new_chain: None,
+        validators: ValidatorSet(vec![seat]),
+        statements: Hash::ZERO,
+        valid_until: TimeMs(0),
+    };
+    let signature = key(9).sign(terms.signing_hash().as_bytes());
+    let signatures = vec![KeyedSignature { key: key(9).public(), signature }];
+    ValidatorSetChange::Restart(SignedRestartTerms { terms, signatures })
+}
+
+/// Returns a chain of three blocks, a restart with a new validator key, and two more blocks.
+fn recovered(genesis: &Genesis) -> LedgerStore {
+    let store = newcomer(genesis);
+    (0..3).for_each(|_| step(&store, genesis));
+    store.apply_set_change(&handed_over(&store, genesis)).unwrap();
+    (0..2).for_each(|_| step_by(&store, genesis, &key(8)));
+    store
+}
+
+fn journal(store: &LedgerStore, genesis: &Genesis) -> Result<Vec<String>, ArchiveError> {
+    let mut entries = Vec::new();
+    store.journal(genesis.initial_changes().unwrap(), |entry| entries.push(entry))?;
+    Ok(entries)
+}
+
+#[test]
+fn archive_and_journal_include_restart() {
+    let genesis = genesis("archive");
+    let old = recovered(&genesis);
+    let lines = archived(&old);
+    let new = newcomer(&genesis);
+    let without =
+        lines[0].split(",\"validator_set_changes\"").next().unwrap().to_owned() + ",\"validator_set_changes\":[]}";
+    let unled: Vec<String> = std::iter::once(without).chain(lines[1..].iter().cloned()).collect();
+    assert!(matches!(read(&new, &genesis, &unled), Err(ArchiveError::NotFinal(_))));
+    assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(5));
+    assert_eq!(new.validator_set_changes().unwrap(), old.validator_set_changes().unwrap());
+    assert_eq!(archived(&new), lines);
+    let entries = journal(&old, &genesis).unwrap();
+    assert_eq!(entries.len(), 6, "the opening and five blocks");
+    assert_eq!(journal(&new, &genesis).unwrap(), entries);
+}
+
+/// No certificate covers the state until the next block.
+#[test]
+fn export_fails_directly_after_restart() {
+    let genesis = genesis("archive");
+    for (validator, epoch) in [(key(8), Epoch(1)), (key(9), Epoch(0))] {
+        let store = newcomer(&genesis);
+        (0..3).for_each(|_| step(&store, &genesis));
+        store.apply_set_change(&ordered(&store, &genesis, &validator, epoch)).unwrap();
+        assert!(matches!(store.archive(History::Kept, drop), Err(ArchiveError::JustRestarted(Height(3)))));
+        step_by(&store, &genesis, &validator);
+        let (new, lines) = (newcomer(&genesis), archived(&store));
+        assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(4));
+        assert_eq!(archived(&new), lines);
+    }
+}
+
+/// A node that imported only the state has no earlier blocks. Its own archive starts at a later block, which the header
+/// records.
+#[test]
+fn partial_history_round_trips() {
+    let genesis = genesis("archive");
+    let old = newcomer(&genesis);
+    (0..4).for_each(|_| step(&old, &genesis));
+    let late = newcomer(&genesis);
+    read(&late, &genesis, &written(&old, History::StateOnly)).unwrap();
+    (0..3).for_each(|_| step(&late, &genesis));
+    let mut lines = Vec::new();
+    let held = late.archive(History::Kept, |line| lines.push(line)).unwrap();
+    assert_eq!((held.first, held.last), (Some(Height(5)), Height(7)));
+    assert!(lines[0].contains("\"first_block\":5,"), "{}", lines[0]);
+    let new = newcomer(&genesis);
+    assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(7));
+    assert_eq!(archived(&new), lines);
+    assert!(new.block(Height(4)).unwrap().is_none() && new.block(Height(5)).unwrap().is_some());
+    assert!(matches!(journal(&new, &genesis), Err(ArchiveError::NoBlock(Height(1)))));
+    assert!(matches!(read(&newcomer(&genesis), &genesis, &lines[..1]), Err(ArchiveError::Truncated(1))));
+}
+
+#[test]
+fn block_lines_are_readable_json() {
+    let genesis = genesis("archive");
+    let old = newcomer(&genesis);
+    step(&old, &genesis);
+    let lines = archived(&old);
+    let line: serde_json::Value = serde_json::from_str(&lines[1]).unwrap();
+    let done = &line["record"]["transactions"][0];
+    let place = old.transaction(&done["id"].as_str().unwrap().parse().unwrap()).unwrap();
+    assert_eq!((line["block"].as_u64(), place), (Some(1), Some((Height(1), 0))));
+    assert_eq!(done["transaction"]["tx"]["op"]["transfer"]["amount"], 500);
+    assert_eq!(done["outcome"]["executed"]["effect"]["transferred"]["amount"], 500);
+}
+
+/// The state root does not cover the MMR nodes. The certificate covers them through a separate root.
+#[test]
+fn block_mmr_nodes_are_verified() {
+    let genesis = genesis("archive");
+    let mut other = archived(&recovered(&genesis));
+    let at = other.iter().position(|line| line.starts_with("{\"key\":\"4d00")).unwrap();
+    let end = other[at].len() - 3;
+    let digit = if &other[at][end..=end] == "0" { "1" } else { "0" };
+    other[at].replace_range(end..=end, digit);
+    let Err(ArchiveError::Range { line, source }) = read(&newcomer(&genesis), &genesis, &other) else { panic!() };
+    assert!(line > at as u64 && line < at as u64 + 10, "{line}: {source}");
+}
+
+/// An import interrupted by a crash is rolled back at the next start or by the next import.
+#[test]
+fn interrupted_import_is_rolled_back() {
+    let genesis = genesis("archive");
+    let lines = archived(&recovered(&genesis));
+    for cut in 1..lines.len() {
+        let disk = MemDisk::new(FlushMode::Immediate);
+        let store = LedgerStore::new(Arc::new(disk.open()));
+        store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+        let before = whole(&disk);
+        // Simulate a crash by panicking in the line iterator.
+        let dying = lines[..cut].iter().map(Ok).chain(std::iter::once_with(|| panic!("the process ends")));
+        let died = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| store.read_archive(&genesis, dying)));
+        assert!(died.is_err() && whole(&disk) != before, "cut after line {cut}");
+        let again = LedgerStore::new(Arc::new(disk.open()));
+        assert!(again.roll_back_import().unwrap() && !again.roll_back_import().unwrap());
+        assert_eq!(whole(&disk), before, "cut after line {cut}");
+        assert_eq!(read(&again, &genesis, &lines).unwrap(), Height(5));
+        assert_eq!(archived(&again), lines);
+    }
+}
+
+/// Returns the contents of all tables on a disk.
+fn whole(disk: &MemDisk) -> Vec<Vec<(Vec<u8>, Vec<u8>)>> {
+    let kv = disk.open();
+    let all = |table| kv.scan(table, &[], None, ScanLimit { entries: usize::MAX, bytes: usize::MAX }).unwrap();
+    Table::ALL.map(all).to_vec()
+}
+
+#[test]
+fn uncertified_archive_is_rejected_without_changes() {
+    let genesis = genesis("archive");
+    let old = newcomer(&genesis);
+    step(&old, &genesis);
+    let earlier = written(&old, History::StateOnly);
+    step(&old, &genesis);
+    let lines = written(&old, History::StateOnly);
+    let new = newcomer(&genesis);
+    let before = archived_state(&new);
+    let with = |changed: &dyn Fn(&mut Vec<String>)| {
+        let mut other = lines.clone();
+        changed(&mut other);
+        let refused = read(&new, &genesis, &other).unwrap_err();
+        assert_eq!((archived_state(&new), new.final_tip().unwrap()), (before.clone(), None), "{refused}");
+        refused
+    };
+    assert!(matches!(with(&|lines| lines[0] = "{}".to_owned()), ArchiveError::Head(_)));
+    assert!(matches!(with(&|lines| drop(lines.pop())), ArchiveError::Import(ImportError::Root { .. })));
+    assert!(matches!(with(&|lines| lines[0] = earlier[0].clone()), ArchiveError::NotCertified(_)));
+    let forged = |lines: &mut Vec<String>| lines[0] = lines[0].replacen("\"time\":", "\"time\":1", 1);
+    assert!(matches!(with(&forged), ArchiveError::NotFinal(_)));
+    let another = self::genesis("another");
+    let other = newcomer(&another);
+    assert!(matches!(read(&other, &another, &lines), Err(ArchiveError::OtherChain { .. })));
+}
+
+#[test]
+fn journal_needs_and_lists_every_block() {
+    let genesis = genesis("archive");
+    let old = newcomer(&genesis);
+    (0..4).for_each(|_| step(&old, &genesis));
+    assert_eq!(journal(&old, &genesis).unwrap().len(), 5, "the opening and four blocks");
+    let new = newcomer(&genesis);
+    read(&new, &genesis, &written(&old, History::StateOnly)).unwrap();
+    assert!(matches!(journal(&new, &genesis), Err(ArchiveError::NoBlock(Height(1)))));
+}
+
+/// The archive of a chain that includes a restart.
+static FILE: LazyLock<(Genesis, Vec<String>)> = LazyLock::new(|| {
+    let genesis = genesis("archive");
+    let lines = archived(&recovered(&genesis));
+    (genesis, lines)
+});
+
+/// Asserts that importing `lines` fails and leaves the disk unchanged.
+fn refuse(lines: &[String]) -> Result<(), TestCaseError> {
+    let genesis = &FILE.0;
+    let disk = MemDisk::new(FlushMode::Immediate);
+    let store = LedgerStore::new(Arc::new(disk.open()));
+    store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+    let before = whole(&disk);
+    let refused = read(&store, genesis, lines);
+    prop_assert!(refused.is_err(), "it was taken");
+    prop_assert_eq!(whole(&disk), before);
+    Ok(())
+}
+
+proptest! {
+    /// Changing any single byte invalidates the archive.
+    #[test]
+    fn changed_byte_is_rejected(which in any::<Index>(), at in any::<Index>(), byte in 1_u8..127) {
+        let mut lines = FILE.1.clone();
+        let which = which.index(lines.len());
+        let line = &mut lines[which];
+        let at = at.index(line.len());
+        let letter = char::from(byte).to_string();
+        prop_assume!(line.is_char_boundary(at) && line.is_char_boundary(at + 1) && line[at..=at] != letter);
+        line.replace_range(at..=at, &letter);
+        refuse(&lines)?;
+    }
+
+    /// Removing, duplicating, swapping or padding any line invalidates the archive, as does truncating it.
+    #[test]
+    fn edited_line_sequence_is_rejected(which in any::<Index>(), to in any::<Index>(), way in 0..5) {
+        let mut lines = FILE.1.clone();
+        let (which, to) = (which.index(lines.len()), to.index(lines.len()));
+        match way {
+            0 => drop(lines.remove(which)),
+            1 => lines.insert(to, lines[which].clone()),
+            2 => { prop_assume!(which != to); lines.swap(which, to) }
+            3 => lines[which].push(' '),
+            _ => lines.truncate(which),
+        }
+        refuse(&lines)?;
+    }
+}

@@ -1,0 +1,18 @@
+//! Seeded full-stack fault-injection tests. The simulator is in `sim`.
+//!
+//! A failure prints its seed and trace. Reproduce it with `cargo run -p mesh30k-chain-core --example faults -- SEED`.
+#![allow(unreachable_pub)]
+
+mod archive;
+mod byzantine;
+mod clocks;
+mod epochs;
+mod full_disk;
+mod injected_bugs;
+mod midnight;
+mod recovery;
+mod seeds;
+mod sim;
+mod stalls;
+mod term_reuse;
+mod wide_area;

@@ -1,0 +1,451 @@
+//! The simulated hosts, their processes, and fault injection.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use mesh30k_chain_core::{SignatureCache, SignedRestart, StoredBlock};
+use mesh30k_consensus::finality::Mistake;
+use mesh30k_consensus::finality::sign_file::MemorySignFile;
+use mesh30k_consensus::group::StoreId;
+use mesh30k_consensus::raft::{Durability, GroupSet, GroupSetConfig, Retention, accept_any_peer};
+use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk, ScanLimit, Table};
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::types::NodeId;
+use openraft::type_config::AsyncRuntime;
+use openraft_rt_sim::SimRuntime;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::malice::Attack;
+use super::net::Net;
+use super::observer::{Feed, Follower, OBSERVER};
+use super::oracle::Oracle;
+use super::plant::InjectedBug;
+use super::process::{Clock, Machine, Process};
+use super::sign_file::SimFile;
+use super::{Plan, now_ms};
+
+pub const ACCOUNTS: u64 = 6;
+/// Short log retention, so that a validator needs a snapshot after an outage.
+const RETENTION: Retention = Retention { snapshot_every: 40, keep: 10, purge_batch: 5 };
+
+/// Maximum clock error, in ms.
+const HOUR_MS: i64 = 3_600_000;
+
+/// State shared by all simulated nodes.
+#[derive(Clone)]
+pub struct Common {
+    pub genesis: Arc<Genesis>,
+    pub net: Net,
+    pub truth: Arc<Mutex<Oracle>>,
+    /// One signature cache for all nodes, to speed up the simulation.
+    pub signatures: Arc<SignatureCache>,
+    pub mistake: Option<Mistake>,
+    pub retention: Retention,
+    /// Maps each Byzantine validator to its behaviour.
+    pub malice: Arc<Mutex<BTreeMap<NodeId, Attack>>>,
+    /// The restart command for the observer, which applies it without being stopped.
+    pub order: Arc<Mutex<Option<SignedRestart>>>,
+    pub(super) processes: Arc<Mutex<BTreeMap<NodeId, Process>>>,
+    feed: Feed,
+}
+
+impl Common {
+    pub fn process(&self, node: NodeId) -> Option<Process> {
+        self.processes.lock().unwrap().get(&node).filter(|process| process.is_up()).cloned()
+    }
+
+    /// Returns all validators except `me`.
+    pub fn others(&self, me: NodeId) -> Vec<NodeId> {
+        self.genesis.validators.0.iter().map(|seat| seat.node).filter(|node| *node != me).collect()
+    }
+
+    /// Makes a validator Byzantine from now on.
+    pub fn corrupt(&self, node: NodeId, malice: Attack) {
+        self.malice.lock().unwrap().insert(node, malice);
+        let mut truth = self.truth.lock().unwrap();
+        truth.liars.insert(node);
+        truth.tell(format!("{node} turns malicious: {malice:?}"));
+    }
+
+    /// Returns whether this validator knows that it has lost its seat.
+    pub fn has_left(&self, node: NodeId) -> bool {
+        self.processes.lock().unwrap().get(&node).is_some_and(Process::has_left)
+    }
+
+    pub fn is_decayed(&self, node: NodeId) -> bool {
+        self.truth.lock().unwrap().decayed.contains(&node)
+    }
+
+    pub fn attack_of(&self, node: NodeId) -> Option<Attack> {
+        self.malice.lock().unwrap().get(&node).copied()
+    }
+
+    pub fn announce(&self, from: NodeId, stored: &StoredBlock) {
+        let (block, certificate) = (stored.block.clone(), stored.certificate.clone());
+        let feed = Arc::clone(&self.feed);
+        self.net.send(from.0, OBSERVER.0, move || {
+            feed.lock().unwrap().push_back((from, block.clone(), certificate.clone()));
+        });
+    }
+}
+
+pub(super) struct Host {
+    pub(super) disk: MemDisk,
+    pub(super) ink: MemorySignFile,
+    clock: Clock,
+    incarnation: u64,
+    stalled_until: Arc<Mutex<u64>>,
+    /// Whether the disk is corrupted. Such a node may fail to start or return wrong data.
+    decayed: bool,
+    pub(super) refuses: bool,
+}
+
+pub struct World {
+    pub common: Common,
+    pub plan: Plan,
+    pub rng: ChaCha8Rng,
+    pub(super) hosts: BTreeMap<NodeId, Host>,
+    /// Peak number of clocks that were an hour fast at the same time.
+    pub most_fast: usize,
+    pub faults: BTreeMap<&'static str, u64>,
+}
+
+impl World {
+    pub async fn start(seed: u64, plan: Plan) -> Self {
+        let genesis = Arc::new(super::genesis::genesis(plan.validators(), ACCOUNTS));
+        let honest = !plan.lying_disks;
+        let truth = Oracle::new(genesis.context(), genesis.validators.clone(), honest);
+        let common = Common {
+            net: Net::new(seed ^ 0x6e65_7400),
+            truth: Arc::new(Mutex::new(truth)),
+            signatures: Arc::default(),
+            mistake: plan.plant.and_then(InjectedBug::mistake),
+            retention: RETENTION,
+            malice: Arc::default(),
+            order: Arc::default(),
+            processes: Arc::default(),
+            feed: Feed::default(),
+            genesis,
+        };
+        let host = || Host {
+            disk: MemDisk::new(FlushMode::Manual),
+            ink: MemorySignFile::new(),
+            clock: Clock::default(),
+            incarnation: 0,
+            stalled_until: Arc::default(),
+            decayed: false,
+            refuses: false,
+        };
+        let hosts = common.others(NodeId(0)).into_iter().map(|node| (node, host())).collect();
+        let rng = ChaCha8Rng::seed_from_u64(seed);
+        let mut world = Self { common, plan, rng, hosts, most_fast: 0, faults: BTreeMap::new() };
+        for node in world.nodes() {
+            world.restart(node).await;
+        }
+        SimRuntime::spawn(Follower::new(world.common.clone(), Arc::clone(&world.common.feed)).run());
+        world
+    }
+
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.hosts.keys().copied().collect()
+    }
+
+    /// Returns the validators that still have a seat and an intact disk.
+    pub fn sound(&self) -> Vec<NodeId> {
+        let sound = self.hosts.iter().filter(|(node, host)| !host.decayed && !self.common.has_left(**node));
+        sound.map(|(node, _)| *node).collect()
+    }
+
+    pub fn tell(&self, line: impl Into<String>) {
+        self.common.truth.lock().unwrap().tell(line);
+    }
+
+    fn count(&mut self, fault: &'static str) {
+        *self.faults.entry(fault).or_default() += 1;
+    }
+
+    pub async fn restart(&mut self, me: NodeId) {
+        let seed = self.rng.random();
+        let Some(host) = self.hosts.get_mut(&me) else { return };
+        if self.common.process(me).is_some() || host.refuses {
+            return;
+        }
+        host.incarnation += 1;
+        let kv: Arc<dyn KvStore> = Arc::new(host.disk.open());
+        SimRuntime::spawn(flusher(host.disk.clone(), Arc::clone(&kv), Arc::clone(&host.stalled_until), seed));
+        let set = GroupSet::new(GroupSetConfig {
+            me: me.0,
+            store_id: StoreId([u8::try_from(me.0).unwrap(); 32]),
+            store: Arc::clone(&kv),
+            transport: self.common.net.port(me.0),
+            check: accept_any_peer(),
+        });
+        let ink = match self.plan.plant {
+            Some(InjectedBug::VoteWithoutSignLog) => SimFile::Forgetful,
+            _ => SimFile::Kept(host.ink.clone()),
+        };
+        let durability = match self.plan.plant {
+            Some(InjectedBug::AcknowledgeBeforeSync) => Durability::Unsynced,
+            _ => Durability::Synced,
+        };
+        let (clock, stalled_until) = (host.clock.clone(), Arc::clone(&host.stalled_until));
+        let machine = Machine { me, kv, ink, clock, set: set.clone(), stalled_until, durability };
+        match Process::start(machine, self.common.clone()).await {
+            Ok(process) => {
+                self.common.net.connect(me.0, host.incarnation, set);
+                self.common.processes.lock().unwrap().insert(me, process);
+                self.common.truth.lock().unwrap().tell(format!("{me} starts"));
+            }
+            Err(reason) => {
+                // Only disk corruption may prevent a start. In production, an operator would have to repair such a
+                // node.
+                let mut truth = self.common.truth.lock().unwrap();
+                truth.tell(format!("{me} refuses to start: {reason}"));
+                if !host.decayed && truth.honest_disks {
+                    truth.breach(format!("a healthy node starts: {me} failed with {reason}"));
+                }
+                (host.refuses, host.decayed) = (true, true);
+            }
+        }
+    }
+
+    /// Crashes a process. The disk keeps all synced writes and a random part of the rest.
+    ///
+    /// Does nothing to a validator that has lost its seat. Such a node only serves stored data, which these tests do
+    /// not cover.
+    pub async fn crash(&mut self, me: NodeId) {
+        if self.common.has_left(me) {
+            return;
+        }
+        let process = self.common.processes.lock().unwrap().remove(&me);
+        let Some(process) = process else { return };
+        process.ended.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.common.net.disconnect(me.0);
+        let Some(host) = self.hosts.get_mut(&me) else { return };
+        host.disk.fill(false);
+        let keep = self.rng.random_range(0..=host.disk.unsynced_bytes());
+        let report = host.disk.crash(keep);
+        host.ink.lose_unsynced();
+        self.tell(format!("{me} crashes: {} batches lost, {} kept", report.lost_batches, report.kept_batches));
+        self.count("crash");
+        process.set.end_all().await;
+    }
+
+    /// Cleans up the processes that exited on their own, for example after a storage failure.
+    pub async fn sweep(&mut self) {
+        for node in self.nodes() {
+            let ended = self.common.processes.lock().unwrap().get(&node).is_some_and(|process| !process.is_up());
+            if ended {
+                self.tell(format!("{node} exited"));
+                let over = self.common.processes.lock().unwrap().get(&node).is_some_and(Process::is_epoch_over);
+                // A new process takes over for the next epoch, usually without losing unsynced writes.
+                if over && self.rng.random_range(0..4) > 0 {
+                    self.hosts[&node].disk.flush();
+                }
+                self.crash(node).await;
+            }
+        }
+    }
+
+    fn pick(&mut self) -> NodeId {
+        let nodes: Vec<NodeId> = self.nodes().into_iter().filter(|node| !self.common.has_left(*node)).collect();
+        nodes[self.rng.random_range(0..nodes.len())]
+    }
+
+    /// Injects or repairs at most one random fault.
+    pub async fn inject_fault(&mut self) {
+        let node = self.pick();
+        match self.rng.random_range(0..1_000) {
+            0..25 => self.crash(node).await,
+            // A power cut on all hosts.
+            25..30 => {
+                for node in self.nodes() {
+                    self.crash(node).await;
+                }
+            }
+            30..200 => self.restart(node).await,
+            200..230 => self.cut_something(node),
+            230..310 => self.common.net.heal(),
+            310..330 => self.bad_weather(),
+            330..370 => self.common.net.set_conditions(super::net::Conditions::FAIR),
+            370..380 => self.pause(node),
+            380..400 => self.jump_clock(node),
+            400..420 => self.disk_fault(node).await,
+            420..425 => self.decay(node).await,
+            425..440 => self.move_leadership(node).await,
+            _ => {}
+        }
+    }
+
+    fn cut_something(&mut self, node: NodeId) {
+        let (kind, nodes) = (self.rng.random_range(0..3), self.nodes());
+        let mut inside = vec![node];
+        if self.rng.random() {
+            inside.push(self.pick());
+        }
+        self.count("partition");
+        self.tell(format!(
+            "a partition cuts {inside:?} from the rest ({})",
+            ["both ways", "one way", "one pair"][kind]
+        ));
+        for a in &inside {
+            for b in nodes.iter().filter(|b| !inside.contains(b)) {
+                self.common.net.cut(a.0, b.0);
+                if kind == 0 {
+                    self.common.net.cut(b.0, a.0);
+                }
+                if kind == 2 {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn bad_weather(&mut self) {
+        let most = [40_000, 400_000, 2_000_000][self.rng.random_range(0..3)];
+        let weather = super::net::Conditions {
+            loss_ppm: self.rng.random_range(0..200_000),
+            repeat_ppm: self.rng.random_range(0..200_000),
+            delay_us: 100..most,
+        };
+        self.count("weather");
+        self.tell(format!("the network loses, repeats and delays: {weather:?}"));
+        self.common.net.set_conditions(weather);
+    }
+
+    fn pause(&mut self, node: NodeId) {
+        let ms = self.rng.random_range(500..6_000);
+        self.count("pause");
+        self.tell(format!("{node} is paused for {ms} ms"));
+        self.common.net.freeze(node.0, now_ms() + ms);
+    }
+
+    fn jump_clock(&mut self, node: NodeId) {
+        let error = match self.rng.random_range(0..6) {
+            0 => -HOUR_MS,
+            1 => -self.rng.random_range(1..60_000),
+            2 => self.rng.random_range(1..4_000),
+            3 if self.plan.hour_ahead => HOUR_MS,
+            _ => 0,
+        };
+        self.count("clock");
+        self.tell(format!("the clock of {node} is off by {error} ms"));
+        self.hosts[&node].clock.set_error_ms(error);
+        let fast = self.hosts.values().filter(|host| host.clock.error_ms() >= HOUR_MS).count();
+        self.most_fast = self.most_fast.max(fast);
+    }
+
+    async fn disk_fault(&mut self, node: NodeId) {
+        let kind = self.rng.random_range(0..3);
+        match kind {
+            0 => {
+                let ms = self.rng.random_range(100..5_000);
+                self.count("stall");
+                self.stall(node, ms);
+            }
+            1 => {
+                self.count("full disk");
+                self.tell(format!("the disk of {node} is full"));
+                self.hosts[&node].disk.fill(true);
+                SimRuntime::sleep(Duration::from_millis(self.rng.random_range(5..50))).await;
+                self.crash(node).await;
+                self.hosts[&node].disk.fill(false);
+            }
+            _ => {
+                self.count("fsync error");
+                self.tell(format!("an fsync of {node} fails"));
+                self.hosts[&node].disk.fail_flush();
+                self.crash(node).await;
+            }
+        }
+    }
+
+    /// Flips one bit on one disk. This happens at most once per run, because the chain tolerates only one permanent
+    /// failure.
+    async fn decay(&mut self, node: NodeId) {
+        if self.plan.lying_disks || self.hosts.values().any(|host| host.decayed) {
+            return;
+        }
+        self.crash(node).await;
+        let Some(host) = self.hosts.get_mut(&node) else { return };
+        let table = [Table::RaftLog, Table::RaftMeta, Table::State, Table::Blocks][self.rng.random_range(0..4)];
+        let keys = host.disk.open().scan(table, &[], None, ScanLimit::entries(usize::MAX)).unwrap_or_default();
+        if keys.is_empty() {
+            return;
+        }
+        let (key, value) = &keys[self.rng.random_range(0..keys.len())];
+        if value.is_empty() {
+            return;
+        }
+        let bit = self.rng.random_range(0..value.len() * 8);
+        host.decayed = host.disk.flip_bit(table, key, bit);
+        self.common.truth.lock().unwrap().decayed.insert(node);
+        self.count("bit flip");
+        self.tell(format!("a bit flips in table {} of {node}", table.name()));
+    }
+
+    async fn move_leadership(&mut self, node: NodeId) {
+        let to = self.pick();
+        if let Some(process) = self.common.process(node).filter(|process| process.group.is_leader()) {
+            process.group.transfer_leader(to.0).await.ok();
+        }
+    }
+
+    /// Sets whether a disk is full. All writes to a full disk fail.
+    pub fn fill(&self, node: NodeId, full: bool) {
+        self.hosts[&node].disk.fill(full);
+        self.tell(format!("the disk of {node} {}", if full { "is full" } else { "has room" }));
+    }
+
+    /// Stalls a disk for `ms` milliseconds.
+    pub fn stall(&self, node: NodeId, ms: u64) {
+        self.tell(format!("the disk of {node} stalls for {ms} ms"));
+        *self.hosts[&node].stalled_until.lock().unwrap() = now_ms() + ms;
+    }
+
+    /// Sets whether all disks acknowledge fsync without persisting the data.
+    pub fn lie(&self, lies: bool) {
+        for host in self.hosts.values() {
+            host.disk.lie_about_syncs(lies);
+        }
+    }
+
+    /// Simulates an idle hour by advancing all clocks. Nothing else in the simulation reads the time of day.
+    pub fn pass_an_hour(&mut self) {
+        self.tell("an hour passes");
+        self.count("hour");
+        for host in self.hosts.values() {
+            host.clock.set_error_ms(HOUR_MS);
+        }
+    }
+
+    /// Removes all faults and restarts stopped validators.
+    pub async fn heal(&mut self) {
+        self.tell("all faults are removed");
+        self.common.net.heal();
+        self.common.net.set_conditions(super::net::Conditions::FAIR);
+        for host in self.hosts.values() {
+            host.clock.set_error_ms(0);
+            host.disk.fill(false);
+            *host.stalled_until.lock().unwrap() = 0;
+        }
+        self.sweep().await;
+        for node in self.nodes() {
+            self.restart(node).await;
+        }
+    }
+}
+
+/// Simulates fsync latency: flushes pending writes after a short random delay, until the disk crashes.
+async fn flusher(disk: MemDisk, store: Arc<dyn KvStore>, stalled_until: Arc<Mutex<u64>>, seed: u64) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    while store.get(Table::Misc, b"").is_ok() {
+        SimRuntime::sleep(Duration::from_micros(rng.random_range(200..4_000))).await;
+        let stalled = *stalled_until.lock().unwrap() > now_ms();
+        if !stalled && disk.pending() > 0 && store.get(Table::Misc, b"").is_ok() {
+            disk.flush();
+        }
+    }
+}

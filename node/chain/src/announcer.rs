@@ -1,0 +1,156 @@
+//! Validation of gossiped block announcements. Each certified block is relayed once, and only if it matches its
+//! certificate.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::finality::ValidatorSet;
+use mesh30k_ledger::query;
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Hash, Height, NodeId};
+use mesh30k_p2p::{MAX_GOSSIP_BYTES, ValidationResult};
+
+use super::handle::LedgerHandle;
+use super::observer::AnnouncementSink;
+use super::wire::Announcement;
+
+/// Announcements more than this many blocks below the local tip are not relayed.
+const OLD_BLOCKS: u64 = 16;
+/// Capacity of the deduplication cache, in blocks. When it is full, nothing is relayed until the node catches up.
+const RELAYED_MAX: usize = 4_096;
+
+/// Handles gossiped block announcements for a running ledger.
+#[derive(Clone)]
+pub struct Announcer {
+    handle: LedgerHandle,
+    sink: AnnouncementSink,
+    relayed: Arc<Mutex<RelayedBlocks>>,
+}
+
+impl Announcer {
+    pub(super) fn new(handle: LedgerHandle, sink: AnnouncementSink) -> Self {
+        Self { handle, sink, relayed: Arc::default() }
+    }
+
+    /// Validates a gossiped announcement and passes it to the ledger.
+    ///
+    /// The announcement is relayed if its certificate is valid and matches the block's header and body. A validator
+    /// ignores announcements of blocks that are already final locally, because it has announced them itself.
+    #[must_use]
+    pub fn on_announcement(&self, from: NodeId, data: &[u8]) -> ValidationResult {
+        let Ok(announcement) = decode::<Announcement>(data, MAX_GOSSIP_BYTES) else { return ValidationResult::Reject };
+        let certificate = &announcement.certificate;
+        if !is_whole(&announcement) {
+            return ValidationResult::Reject;
+        }
+        if self.sink.knows(certificate) {
+            return ValidationResult::Ignore;
+        }
+        let known = self.handle.read(|state| {
+            Ok::<_, StateError>((query::validator_set(state)?, query::epoch(state)?, query::tip(state)?))
+        });
+        let Ok((validators, epoch, tip)) = known else { return ValidationResult::Ignore };
+        let subject = (certificate.block, certificate.commitment);
+        // A certificate from another epoch or round cannot be checked here, but the relaying peer is not at fault.
+        let is_of_others = (certificate.round, certificate.epoch) != (tip.round, epoch);
+        if is_of_others || !self.relayed(|relayed| relayed.should_relay(tip.height, certificate.height, subject)) {
+            return ValidationResult::Ignore;
+        }
+        let context = self.handle.context();
+        if certificate.verify(&validators, &context).is_err() || !is_proposed(&announcement, &validators, &context) {
+            return ValidationResult::Reject;
+        }
+        self.relayed(|relayed| relayed.note(certificate.height, subject));
+        self.sink.take(from, announcement);
+        ValidationResult::Accept
+    }
+
+    fn relayed<T>(&self, access: impl FnOnce(&mut RelayedBlocks) -> T) -> T {
+        access(&mut self.relayed.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Returns whether the certificate matches the header and the header matches the body. Without this check, a peer could
+/// replay an old certificate with arbitrary content.
+fn is_whole(announcement: &Announcement) -> bool {
+    let Announcement { header, certificate, block } = announcement;
+    let is_certified = (certificate.height, certificate.block) == (header.height, header.id());
+    let is_body =
+        |block: &Block| block.header == *header && Block::transactions_root(&block.transactions) == header.tx_root;
+    is_certified && block.as_ref().is_none_or(is_body)
+}
+
+/// Returns whether the proposer signed the block. That signature is the only part that the certificate does not cover.
+fn is_proposed(announcement: &Announcement, validators: &ValidatorSet, context: &ChainContext) -> bool {
+    let is_signed = |block: &Block| {
+        validators.get(block.header.proposer).is_some_and(|proposer| block.is_signed_by(&proposer.key, context))
+    };
+    announcement.block.as_ref().is_none_or(is_signed)
+}
+
+/// The content of a certificate: a block id and a commitment.
+type Subject = (Hash, Hash);
+
+/// The blocks already relayed. Deduplication is by block, because one block has many valid certificates.
+#[derive(Debug, Default)]
+struct RelayedBlocks(BTreeMap<Height, Subject>);
+
+impl RelayedBlocks {
+    /// Returns whether to relay a block, given the local `tip`. A conflicting block at a known height is relayed, so
+    /// that other nodes learn of the fork.
+    fn should_relay(&mut self, tip: Height, height: Height, subject: Subject) -> bool {
+        let oldest = Height(tip.0.saturating_sub(OLD_BLOCKS));
+        self.0 = self.0.split_off(&oldest);
+        height >= oldest && self.0.len() < RELAYED_MAX && self.0.get(&height) != Some(&subject)
+    }
+
+    fn note(&mut self, height: Height, subject: Subject) {
+        self.0.insert(height, subject);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::tests::largest;
+
+    #[test]
+    fn announcement_must_match_its_certificate() {
+        let (block, certificate) = largest();
+        let header = block.header;
+        let whole = Announcement { header, certificate, block: Some(block.clone()) };
+        assert!(is_whole(&whole));
+        assert!(is_whole(&Announcement { block: None, ..whole.clone() }));
+        let mut other_header = whole.clone();
+        other_header.header.term += 1;
+        let mut other_body = block.clone();
+        other_body.transactions.pop();
+        let mut filled = block;
+        filled.header.term += 1;
+        assert!(!is_whole(&other_header));
+        assert!(!is_whole(&Announcement { block: Some(other_body), ..whole.clone() }));
+        assert!(!is_whole(&Announcement { block: Some(filled), ..whole }));
+    }
+
+    #[test]
+    fn recent_block_is_relayed_once() {
+        let (mut relayed, one, other) =
+            (RelayedBlocks::default(), (Hash([1; 32]), Hash::ZERO), (Hash([2; 32]), Hash::ZERO));
+        let mut pass = |tip, height, subject| {
+            let should_relay = relayed.should_relay(Height(tip), Height(height), subject);
+            if should_relay {
+                relayed.note(Height(height), subject);
+            }
+            should_relay
+        };
+        assert!(pass(100, 101, one) && !pass(100, 101, one) && !pass(101, 101, one));
+        assert!(pass(101, 101, other), "two certified blocks at one height concern all nodes");
+        assert!(pass(101, 85, one) && !pass(102, 85, one) && !pass(200, 101, one));
+        let ahead = (201..).take_while(|height| pass(200, *height, one)).count();
+        assert_eq!(ahead, RELAYED_MAX);
+        assert!(pass(4_000, 9_000, one), "there is room again once it has caught up");
+    }
+}

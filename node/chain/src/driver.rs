@@ -1,0 +1,275 @@
+//! The validator's event loop: executes the finality tracker's actions and proposes blocks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_chain_core::{
+    BlockRequest, CatchUp, Effect, Proposal, SharedCore, Validator, Watchdog, block_span, order, run_watchdog,
+};
+use mesh30k_consensus::finality::VoteAnswer;
+use mesh30k_consensus::raft::Group;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::finality::Certificate;
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_p2p::{Control, Inbox};
+use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::{clock, lanes, supervise};
+use tokio::sync::Notify;
+
+use super::handle::LedgerHandle;
+use super::peers::Peers;
+use super::wire::{SyncAnswer, SyncRequest, ValidatorNotice};
+
+/// Maximum size of a vote or complaint message, in bytes.
+const NOTICE_BYTES_MAX: usize = 1_024;
+/// Timeout of a vote request.
+const VOTES_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of a block request.
+const BLOCKS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between warnings about a stalled chain.
+const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum time between loop iterations.
+const TICK: Duration = Duration::from_millis(250);
+
+/// The state of a validator's event loop.
+pub(crate) struct ValidatorDriver {
+    pub(crate) me: NodeId,
+    pub(crate) validator: Validator,
+    pub(crate) shared: Arc<SharedCore>,
+    pub(crate) woken: Arc<Notify>,
+    pub(crate) group: Group<RaftRuntime>,
+    pub(crate) ledger: LedgerHandle,
+    pub(crate) peers: Peers,
+    pub(crate) control: Control,
+}
+
+/// The reason an event loop ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    /// The node is shutting down.
+    Closed,
+    /// The epoch's last block is final. Also used when the next block needs an unsupported protocol version.
+    EpochOver,
+}
+
+fn now() -> TimeMs {
+    TimeMs(clock::wall_ms())
+}
+
+impl ValidatorDriver {
+    /// Runs until the network shuts down or the epoch ends. Votes for the next epoch that arrive early are dropped and
+    /// requested again later.
+    pub(crate) async fn run(mut self, votes: &mut Inbox) -> Ended {
+        let mut catch_up = CatchUp::new(now());
+        let mut still = tokio::time::interval(STALL_WARNING_INTERVAL);
+        let watchdog = Watchdog::new(clock::monotonic());
+        let watch = run_watchdog(self.group.clone(), Arc::downgrade(&watchdog), clock::monotonic);
+        supervise::spawn_critical("watchdog", watch);
+        loop {
+            self.drain_actions(&watchdog);
+            if self.shared.core().has_ended() {
+                return Ended::EpochOver;
+            }
+            watchdog.mark(clock::monotonic());
+            let propose_at = self.propose();
+            self.check_leader();
+            let tip = self.shared.core().tracker.executed_tip().0;
+            let wanted = catch_up.due(now(), tip);
+            if let Some(wanted) = wanted.filter(|_| !self.ledger.disk().is_read_only()) {
+                self.ask_for_blocks(wanted);
+            }
+            let pause = self.pause(propose_at);
+            tokio::select! {
+                () = self.woken.notified() => {}
+                () = self.ledger.pool_changed() => {}
+                inbound = votes.recv() => match inbound {
+                    Some(inbound) => self.on_notice(inbound.peer, &inbound.body),
+                    None => return Ended::Closed,
+                },
+                _ = still.tick() => if let Some(sentence) = self.ledger.stalled() {
+                    tracing::warn!("{sentence}");
+                },
+                () = tokio::time::sleep(pause) => {}
+            }
+            let at = now();
+            self.shared.core().push(|tracker| tracker.tick(at));
+        }
+    }
+
+    fn on_notice(&self, peer: mesh30k_p2p::PeerId, body: &[u8]) {
+        let Ok(notice) = decode::<ValidatorNotice>(body, NOTICE_BYTES_MAX) else {
+            tracing::debug!(%peer, "dropping malformed vote or complaint");
+            return;
+        };
+        let from = self.peers.node_of(&peer).unwrap_or(NodeId(0));
+        match notice {
+            ValidatorNotice::Vote(vote) => {
+                if let Some(side) = self.ledger.validator() {
+                    side.vote_tracker().on_vote(from);
+                }
+                self.shared.core().push(|tracker| tracker.on_vote(now(), from, *vote));
+            }
+            ValidatorNotice::Complaint(complaint) => self.shared.core().censorship.on_complaint(from, complaint),
+        }
+    }
+
+    fn drain_actions(&mut self, watchdog: &Watchdog) {
+        while self.shared.core().has_actions() {
+            watchdog.mark(clock::monotonic());
+            // Recording a vote blocks on disk I/O, so let other tasks move to another thread.
+            let effect = tokio::task::block_in_place(|| self.validator.next_effect());
+            match effect {
+                Ok(Some(effect)) => self.perform(effect),
+                Ok(None) => return,
+                Err(error) => super::stop_process(&error),
+            }
+        }
+    }
+
+    fn perform(&self, effect: Effect) {
+        match effect {
+            Effect::SendVote(signed) => self.broadcast(&ValidatorNotice::Vote(signed)),
+            Effect::Finalized(done) => {
+                let _span = block_span(done.stored.certificate.height, done.stored.certificate.block).entered();
+                self.track_votes(&done.stored.certificate);
+                self.ledger.publish(&done.stored, &done.changes, &done.transactions, true);
+            }
+            Effect::AskForVotes { height, attempt } => self.ask_for_votes(height, attempt),
+            Effect::StopSigning(reason) => self.ledger.set_silent(Some(&reason)),
+            Effect::Report(evidence) => {
+                tracing::error!(?evidence, "validator misbehaviour detected; storing the evidence");
+                tokio::task::block_in_place(|| self.ledger.keep_evidence(&evidence));
+            }
+            Effect::Halt(report) => {
+                tracing::error!(sentence = %report.sentence, "the chain is halted on this node");
+                self.ledger.halt(&report);
+            }
+        }
+    }
+
+    fn track_votes(&self, certificate: &Certificate) {
+        let Some(side) = self.ledger.validator() else { return };
+        let mut call = side.vote_tracker();
+        call.on_final(
+            clock::monotonic(),
+            self.peers.validators().map(|(node, _)| node).filter(|node| *node != self.me),
+        );
+        certificate.signatures.iter().for_each(|signed| call.on_vote(signed.node));
+        self.ledger.metrics().conduct.missed.set(i64::try_from(call.missed().len()).unwrap_or(i64::MAX));
+    }
+
+    pub(super) fn broadcast(&self, notice: &ValidatorNotice) {
+        let body = Bytes::from(encode(notice));
+        for peer in self.peers.validators().filter(|(node, _)| *node != self.me).map(|(_, peer)| peer) {
+            // Losses are harmless: votes are requested again and complaints are repeated.
+            let _ = self.control.notify(peer, lanes::VOTE, body.clone());
+        }
+    }
+
+    fn ask_for_votes(&self, height: Height, attempt: u32) {
+        let others: Vec<_> = self.peers.validators().filter(|(node, _)| *node != self.me).collect();
+        let Some((from, peer)) = others.get(attempt as usize % others.len().max(1)).copied() else { return };
+        let (control, shared) = (self.control.clone(), Arc::clone(&self.shared));
+        supervise::spawn("votes", async move {
+            let body = Bytes::from(encode(&SyncRequest::Votes { height }));
+            let Ok(answer) = control.request(peer, lanes::SYNC, body, VOTES_TIMEOUT).await else { return };
+            match decode::<SyncAnswer>(&answer, super::wire::ANSWER_BYTES_MAX) {
+                Ok(SyncAnswer::Certificate(certificate)) => {
+                    shared.core().push(|tracker| tracker.on_certificate(now(), from, certificate));
+                }
+                Ok(SyncAnswer::Votes(votes)) => {
+                    for vote in votes {
+                        shared.core().push(|tracker| tracker.on_vote(now(), from, vote));
+                    }
+                }
+                _ => {}
+            }
+            shared.wake();
+        });
+    }
+
+    /// Requests certified blocks from a peer. The missed entries may have been purged from the Raft log.
+    fn ask_for_blocks(&self, wanted: BlockRequest) {
+        let others: Vec<_> = self.peers.validators().filter(|(node, _)| *node != self.me).collect();
+        let Some((from, peer)) = others.get(wanted.attempt as usize % others.len().max(1)).copied() else { return };
+        let (control, shared) = (self.control.clone(), Arc::clone(&self.shared));
+        supervise::spawn("blocks", async move {
+            let (mut first, last) = (wanted.from, wanted.to);
+            loop {
+                let request =
+                    SyncRequest::Blocks { from: first, to: Height(first.0.saturating_add(last.0 - wanted.from.0)) };
+                let Ok(answer) =
+                    control.request(peer, lanes::SYNC, Bytes::from(encode(&request)), BLOCKS_TIMEOUT).await
+                else {
+                    return;
+                };
+                let Ok(SyncAnswer::Blocks(blocks)) = decode::<SyncAnswer>(&answer, super::wire::ANSWER_BYTES_MAX)
+                else {
+                    return;
+                };
+                if blocks.is_empty() {
+                    return;
+                }
+                tokio::task::block_in_place(|| shared.adopt(from, blocks));
+                // Keep fetching from this peer while its blocks advance the local chain.
+                let next = shared.core().tracker.executed_tip().0.next();
+                if next <= first {
+                    return;
+                }
+                first = next;
+            }
+        });
+    }
+
+    fn pause(&self, propose_at: Option<TimeMs>) -> Duration {
+        let until = self.shared.core().tracker.next_wakeup().into_iter().chain(propose_at).min();
+        until.map_or(TICK, |until| {
+            Duration::from_millis(until.0.saturating_sub(now().0)).clamp(Duration::from_millis(1), TICK)
+        })
+    }
+
+    /// Submits a block to Raft if one is due. Otherwise returns the time at which one may be due.
+    fn propose(&mut self) -> Option<TimeMs> {
+        if !self.group.is_leader() {
+            return None;
+        }
+        let term = self.group.term();
+        if self.validator.is_new_leader(term) {
+            // Blocks on disk I/O once per term.
+            tokio::task::block_in_place(|| self.validator.record_leadership(term));
+        }
+        match self.validator.propose(term, self.ledger.shared_pool(), self.ledger.signatures()) {
+            Ok(Proposal::Block(block)) => {
+                let order = order(self.group.clone(), Arc::clone(&self.shared), Bytes::from(encode(&*block)), term);
+                supervise::spawn("order", order);
+                None
+            }
+            Ok(Proposal::StepDown { to }) => {
+                self.step_down(to);
+                None
+            }
+            Ok(Proposal::Wait { until }) => until,
+            Err(error) => super::stop_process(&error),
+        }
+    }
+
+    fn step_down(&self, to: NodeId) {
+        let group = self.group.clone();
+        supervise::spawn("step-down", async move {
+            tracing::warn!(%to, "validator can no longer lead; transferring leadership");
+            if let Err(error) = group.transfer_leader(to.0).await {
+                tracing::warn!(%error, "leadership transfer failed");
+            }
+        });
+    }
+}
+
+/// Answers a peer's request for the votes or the certificate of `height`.
+pub(crate) fn votes_answer(shared: &SharedCore, height: Height) -> Option<SyncAnswer> {
+    match shared.core().tracker.answer(height) {
+        VoteAnswer::Certificate(certificate) => Some(SyncAnswer::Certificate(*certificate)),
+        VoteAnswer::Votes(votes) if votes.is_empty() => None,
+        VoteAnswer::Votes(votes) => Some(SyncAnswer::Votes(votes)),
+    }
+}

@@ -1,0 +1,274 @@
+//! Epoch supervisor. In each epoch it runs the node as a validator if the node is in the validator set, and as an
+//! observer otherwise.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_chain_core::{Core, Hooks, LedgerApp, RecoveryFollower, SharedCore, Validator};
+use mesh30k_consensus::finality::{ChainTracker, FinalTip, HaltReport, Observer, Proposer, TrackerConfig};
+use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::raft::{GroupSet, STEP_DOWN_MAX, fixed_voters};
+use mesh30k_ledger::features::upgrades::Outdated;
+use mesh30k_ledger::finality::ValidatorSet;
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{AccountId, Epoch, Hash, NodeId, Round, TimeMs};
+use mesh30k_p2p::{Control, Inbox};
+use mesh30k_runtime::raft::{ProcessGroups, RaftRuntime};
+use mesh30k_runtime::{clock, lanes, supervise};
+use tokio::sync::{Notify, mpsc};
+
+use super::driver::{Ended, ValidatorDriver};
+use super::handle::{FinalBlockTip, LedgerHandle, ValidatorSide};
+use super::observer::{Feed, ObserverDriver};
+use super::peers::Peers;
+use super::snapshot_sync::SnapshotSync;
+use super::start::{LedgerStartError, open_sign_log};
+use super::{halt, upgrade};
+
+/// Grace period before the Raft group of a finished epoch stops. It lets lagging members receive the last block.
+const GROUP_LINGERS: Duration = Duration::from_secs(3);
+
+/// Runs the node's validator or observer loop for each epoch in turn.
+pub(super) struct Epochs {
+    pub(super) ledger: LedgerHandle,
+    pub(super) key: SecretKey,
+    /// The node's own account.
+    pub(super) account: AccountId,
+    pub(super) sign_log: PathBuf,
+    pub(super) snapshot_after_blocks: u64,
+    pub(super) peers: Peers,
+    pub(super) control: Control,
+    pub(super) feeder: mpsc::Sender<Feed>,
+    pub(super) feed: mpsc::Receiver<Feed>,
+    /// The queue of incoming votes and complaints, opened when the node first becomes a validator.
+    pub(super) votes: Option<Inbox>,
+}
+
+/// The ledger state at the start of an epoch, from one consistent read.
+struct EpochStart {
+    epoch: Epoch,
+    round: Round,
+    validators: ValidatorSet,
+    tip: FinalTip,
+    halted: Option<HaltReport>,
+}
+
+/// This node's role in an epoch.
+enum EpochRole {
+    Validator(Box<ValidatorDriver>, Seat),
+    Observer(Box<ObserverDriver>),
+    /// No role in this or any later epoch, because the protocol version is unsupported.
+    Outdated(Outdated),
+}
+
+/// A validator's vote inbox and Raft group.
+struct Seat {
+    votes: Inbox,
+    groups: GroupSet<RaftRuntime>,
+    group: GroupId,
+}
+
+impl Epochs {
+    /// Starts the ledger's current epoch. On a validator, the Raft group is running when this returns.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read, or if the Raft group or a lane cannot be started.
+    pub(super) async fn start(mut self, groups: Arc<ProcessGroups>) -> Result<(), LedgerStartError> {
+        let first = self.begin(&groups).await?;
+        supervise::spawn_critical("ledger", self.run(first, groups));
+        Ok(())
+    }
+
+    async fn run(mut self, first: EpochRole, groups: Arc<ProcessGroups>) {
+        if matches!(first, EpochRole::Observer(_)) {
+            self.ledger.disk().writable().await;
+        }
+        let mut part = match first {
+            EpochRole::Observer(_) if self.ledger.halted().is_none() && self.catch_up().await => {
+                self.go_on(&groups).await
+            }
+            other => other,
+        };
+        loop {
+            let ended = match part {
+                EpochRole::Validator(driver, mut seat) => {
+                    let ended = driver.run(&mut seat.votes).await;
+                    self.votes = Some(seat.votes);
+                    match self.ledger.outdated() {
+                        Some(_) => leave(seat.groups, seat.group).await,
+                        None => drop(supervise::spawn("old-epoch", linger(seat.groups, seat.group))),
+                    }
+                    ended
+                }
+                EpochRole::Observer(driver) => driver.run(&mut self.feed).await,
+                EpochRole::Outdated(outdated) => {
+                    // Close the queues, or votes and blocks would accumulate in them.
+                    drop((self.votes, self.feed));
+                    return upgrade::run_outdated(self.ledger, outdated).await;
+                }
+            };
+            if ended == Ended::Closed {
+                return;
+            }
+            part = self.go_on(&groups).await;
+        }
+    }
+
+    async fn go_on(&mut self, groups: &ProcessGroups) -> EpochRole {
+        match self.begin(groups).await {
+            Ok(part) => part,
+            Err(error) => super::stop_process(&error),
+        }
+    }
+
+    async fn begin(&mut self, groups: &ProcessGroups) -> Result<EpochRole, LedgerStartError> {
+        let epochal = self.read()?;
+        self.peers.follow(epochal.validators.clone());
+        if let Some(outdated) = self.ledger.outdated() {
+            self.ledger.set_validator(None);
+            return Ok(EpochRole::Outdated(outdated));
+        }
+        let seat = epochal.validators.0.iter().find(|seat| seat.key == self.key.public()).map(|seat| seat.node);
+        let (epoch, validators) = (epochal.epoch, epochal.validators.len());
+        match seat {
+            Some(me) => {
+                tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
+                self.vote(me, epochal, groups).await
+            }
+            None => {
+                tracing::info!(%epoch, validators, "starting epoch as an observer");
+                Ok(EpochRole::Observer(Box::new(self.observe(epochal)?)))
+            }
+        }
+    }
+
+    fn read(&self) -> Result<EpochStart, LedgerStartError> {
+        let store = self.ledger.store();
+        let (epoch, validators, here) = self.ledger.read(|state| {
+            Ok::<_, StateError>((query::epoch(state)?, query::validator_set(state)?, query::tip(state)?))
+        })?;
+        let genesis = FinalTip { height: here.height, block: here.block, commitment: Hash::ZERO, time: here.time };
+        let tip = store.final_tip()?.unwrap_or(genesis);
+        let path = self.ledger.halt_path();
+        let halted = halt::read(&path).map_err(|source| LedgerStartError::File { path, source })?;
+        if let Some(report) = &halted {
+            self.ledger.set_halted(report);
+        }
+        Ok(EpochStart { epoch, round: here.round, validators, tip, halted })
+    }
+
+    async fn vote(
+        &mut self,
+        me: NodeId,
+        epochal: EpochStart,
+        groups: &ProcessGroups,
+    ) -> Result<EpochRole, LedgerStartError> {
+        let EpochStart { epoch, round, validators, tip, halted } = epochal;
+        let (context, store) = (self.ledger.context(), self.ledger.store().clone());
+        let members: BTreeSet<u64> = validators.0.iter().map(|seat| seat.node.0).collect();
+        let validator_count = validators.len();
+        let mut tracker = ChainTracker::new(TrackerConfig { context, validators, epoch, round, own: Some(me) }, tip);
+        let log = open_sign_log(&self.sign_log, &store, me, &self.key, &tip)?;
+        if log.is_err() {
+            tracker.stop_voting();
+        }
+        let silent = log.as_ref().err().map(ToString::to_string);
+        if let Some(report) = halted {
+            tracker.resume_halt(report);
+        }
+        let proposer = Proposer::new(TimeMs(clock::wall_ms()));
+        let core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.signatures()));
+        let (shared, woken) = shared_in_process(core.supporting(self.ledger.supported_version()));
+        let validator = Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok());
+        let votes = match self.votes.take() {
+            Some(votes) => votes,
+            None => self.control.accept(lanes::VOTE)?,
+        };
+        let groups = groups.of(me)?;
+        let id = GroupId::global(epoch.0, round.0);
+        // Each validator set has its own Raft group.
+        let (voters, app) = (fixed_voters(members.clone()), LedgerApp::new(Arc::clone(&shared), store));
+        let group = groups.start(groups.preset(id), voters, Box::new(app)).await?;
+        self.ledger.set_evidence_turn(me, validator_count);
+        let side =
+            ValidatorSide { shared: Arc::clone(&shared), group: group.clone(), vote_tracker: Default::default() };
+        self.ledger.set_validator(Some(side));
+        self.ledger.set_silent(silent.as_deref());
+        let initializer = group.clone();
+        supervise::spawn_critical("validators", async move {
+            if let Err(error) = initializer.initialize(&members).await {
+                tracing::warn!(%error, "cannot initialise the validators' Raft group");
+            }
+        });
+        let (ledger, peers, control) = (self.ledger.clone(), self.peers.clone(), self.control.clone());
+        let driver = ValidatorDriver { me, validator, shared, woken, group, ledger, peers, control };
+        Ok(EpochRole::Validator(Box::new(driver), Seat { votes, groups, group: id }))
+    }
+
+    fn observe(&self, epochal: EpochStart) -> Result<ObserverDriver, LedgerStartError> {
+        let EpochStart { validators, tip, halted, .. } = epochal;
+        self.ledger.set_validator(None);
+        self.ledger.set_silent(None);
+        self.ledger.metrics().conduct.missed.set(0);
+        let own = self.ledger.read(|state| query::node_of_account(state, &self.account))?;
+        let mut observer = Observer::new(self.ledger.context(), validators, tip, own);
+        if let Some(report) = halted {
+            observer.resume_halt(report);
+        }
+        Ok(ObserverDriver {
+            observer,
+            follower: RecoveryFollower::default(),
+            own,
+            ledger: self.ledger.clone(),
+            peers: self.peers.clone(),
+            control: self.control.clone(),
+            feeder: self.feeder.clone(),
+            applied: None,
+            is_epoch_over: false,
+        })
+    }
+
+    /// Syncs from a certified snapshot if this node is far behind and a peer offers one. Returns whether the state was
+    /// replaced. If it was not, the node uses block sync.
+    async fn catch_up(&self) -> bool {
+        let ledger = &self.ledger;
+        let sync = SnapshotSync::new(ledger, &self.control, &self.peers, self.snapshot_after_blocks);
+        let Some(tip) = sync.run().await else { return false };
+        tracing::info!(height = %tip.height, "state synced from a certified snapshot");
+        ledger.refresh_roster();
+        ledger.set_tip(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
+        true
+    }
+}
+
+/// Connects a core to this process's clock and runtime. The returned `Notify` fires when actions are pending.
+fn shared_in_process(core: Core) -> (Arc<SharedCore>, Arc<Notify>) {
+    let woken = Arc::new(Notify::new());
+    let notified = Arc::clone(&woken);
+    let hooks = Hooks {
+        now: Box::new(|| TimeMs(clock::wall_ms())),
+        wake: Box::new(move || notified.notify_one()),
+        work: Box::new(|work| tokio::task::block_in_place(work)),
+        storage_failed: Box::new(|error| super::stop_process(error)),
+    };
+    (Arc::new(SharedCore::new(core, hooks)), woken)
+}
+
+/// Stops this node's member of a Raft group that is still in use. A leader steps down first. Otherwise the group would
+/// stall under a leader that proposes nothing.
+async fn leave(groups: GroupSet<RaftRuntime>, id: GroupId) {
+    if let Some(group) = groups.get(id) {
+        group.step_down(STEP_DOWN_MAX).await;
+    }
+    groups.stop(id).await.ok();
+}
+
+async fn linger(groups: GroupSet<RaftRuntime>, group: GroupId) {
+    tokio::time::sleep(GROUP_LINGERS).await;
+    // During shutdown the group may already be stopped.
+    groups.stop(group).await.ok();
+}

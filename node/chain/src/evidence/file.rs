@@ -1,0 +1,51 @@
+//! Evidence persistence: one small file, rewritten whenever evidence is added.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use mesh30k_consensus::finality::Evidence;
+use mesh30k_ledger::types::TimeMs;
+use serde::{Deserialize, Serialize};
+
+use super::pool::EvidencePool;
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    seen_at: TimeMs,
+    /// The canonical encoding in hex.
+    evidence_hex: String,
+}
+
+/// Atomically replaces the file with the current contents of the pool.
+pub(crate) fn write(path: &Path, entries: &EvidencePool) -> io::Result<()> {
+    let saved: Vec<Saved> = entries
+        .iter()
+        .map(|(_, kept)| Saved { seen_at: kept.seen_at, evidence_hex: hex::encode(kept.evidence.encode()) })
+        .collect();
+    let aside = path.with_extension("json.new");
+    let mut file = File::create(&aside)?;
+    file.write_all(&serde_json::to_vec_pretty(&saved)?)?;
+    file.sync_all()?;
+    fs::rename(&aside, path)?;
+    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+/// Reads the stored evidence. Returns an empty list if the file does not exist. Undecodable entries are logged and
+/// skipped.
+pub(crate) fn read(path: &Path) -> io::Result<Vec<(TimeMs, Evidence)>> {
+    let bytes = match fs::read(path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(error),
+    };
+    let saved: Vec<Saved> = serde_json::from_slice(&bytes)?;
+    let piece = |saved: Saved| {
+        let decoded = hex::decode(&saved.evidence_hex).ok().and_then(|bytes| Evidence::decode(&bytes).ok());
+        if decoded.is_none() {
+            tracing::warn!(path = %path.display(), "skipping undecodable evidence entry");
+        }
+        Some((saved.seen_at, decoded?))
+    };
+    Ok(saved.into_iter().filter_map(piece).collect())
+}

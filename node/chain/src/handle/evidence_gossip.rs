@@ -1,0 +1,84 @@
+//! Evidence gossip: a node publishes the evidence it finds, and receivers verify it before relaying.
+
+use bytes::Bytes;
+use mesh30k_consensus::finality::Evidence;
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::Epoch;
+use mesh30k_p2p::{PeerId, ValidationResult};
+use mesh30k_runtime::{access, lanes};
+
+use crate::evidence::pool::InsertResult;
+use crate::handle::LedgerHandle;
+
+/// The reason gossiped evidence is not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Refusal {
+    /// The evidence is invalid. The peer should not have relayed it.
+    False,
+    /// This node cannot use the evidence, but the sender may have relayed it in good faith.
+    Useless,
+}
+
+impl LedgerHandle {
+    /// Publishes evidence if it can be verified from signatures alone.
+    pub(super) fn gossip_evidence(&self, evidence: &Evidence) {
+        if epoch_of(evidence).is_some() {
+            // Publishing fails without subscribed peers. Validators still submit the evidence to the ledger.
+            let _ = self.control().publish(lanes::TOPIC_EVIDENCE, Bytes::from(evidence.encode()));
+        }
+    }
+
+    /// Handles gossiped evidence.
+    ///
+    /// New, valid evidence is written to disk before this returns, and only then relayed. A peer that relays invalid
+    /// evidence is penalised.
+    #[must_use]
+    pub fn on_evidence(&self, from: PeerId, data: &[u8]) -> ValidationResult {
+        let checked = Evidence::decode(data).map_err(|_| Refusal::False).and_then(|evidence| {
+            let is_wanted = self.evidence_store().entries().wants(&evidence);
+            // Rate-limit first, because verifying the signatures of large evidence takes milliseconds.
+            if !is_wanted || self.control().admit(from, &access::TOPIC_EVIDENCE.quota).is_err() {
+                return Err(Refusal::Useless);
+            }
+            self.check_evidence(&evidence).map(|()| evidence)
+        });
+        match checked {
+            Ok(evidence) if self.file_evidence(&evidence) == InsertResult::New => ValidationResult::Accept,
+            Ok(_) | Err(Refusal::Useless) => ValidationResult::Ignore,
+            Err(Refusal::False) => {
+                self.metrics().conduct.false_evidence.inc();
+                tracing::warn!(%from, "rejected invalid evidence");
+                ValidationResult::Reject
+            }
+        }
+    }
+
+    /// Verifies evidence against the validator set of its epoch. Evidence is refused once that epoch's unbonding period
+    /// has ended.
+    fn check_evidence(&self, evidence: &Evidence) -> Result<(), Refusal> {
+        let epoch = epoch_of(evidence).ok_or(Refusal::False)?;
+        let found = self.read(|state| {
+            let window_ms = query::parameter(state, Parameter::UnbondingMs)?;
+            Ok::<_, StateError>((query::epoch_validators(state, epoch)?, query::tip(state)?.time, window_ms))
+        });
+        // The sender may be in an epoch that this node has not reached yet.
+        let Ok((Some(record), now, window_ms)) = found else { return Err(Refusal::Useless) };
+        if !record.accepts_evidence(now, window_ms) {
+            return Err(Refusal::Useless);
+        }
+        evidence.verify(&record.validators, &self.context()).map(drop).map_err(|_| Refusal::False)
+    }
+}
+
+/// Returns the epoch of the evidence, or `None` if verifying it needs more than signatures. Evidence that depends on an
+/// execution result is not gossiped, because a peer could claim any result.
+const fn epoch_of(evidence: &Evidence) -> Option<Epoch> {
+    match evidence {
+        Evidence::DoubleVote { first, .. } => Some(first.vote.epoch),
+        Evidence::DoubleHeader { first, .. } => Some(first.header.epoch),
+        Evidence::ConflictingFinals { first, .. } => Some(first.epoch),
+        Evidence::RefutedVote { .. } | Evidence::RefutedCertificate { .. } | Evidence::NoQuorum { .. } => None,
+    }
+}

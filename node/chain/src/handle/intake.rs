@@ -1,0 +1,162 @@
+//! Transaction admission: batch validation, insertion into the mempool, and forwarding.
+
+use mesh30k_chain_core::MempoolError;
+use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
+use mesh30k_ledger::features::upgrades::Outdated;
+use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{TimeMs, TxId};
+use mesh30k_runtime::clock;
+
+use super::LedgerHandle;
+
+/// The reason a submitted transaction was not accepted.
+#[derive(Debug, thiserror::Error)]
+pub enum SubmitError {
+    /// The ledger would reject the transaction.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// The mempool rejected the transaction.
+    #[error(transparent)]
+    Pool(#[from] MempoolError),
+    /// A peer forwarded this transaction, or an earlier one in the same batch, with an invalid signature.
+    #[error("the peer that forwarded this transaction sent an invalid signature")]
+    Unverified,
+    /// The chain is halted.
+    #[error("the chain is halted: {0}")]
+    Halted(String),
+    /// The chain uses a protocol version that this node does not support.
+    #[error(transparent)]
+    Outdated(Outdated),
+    /// The node is read-only because disk space is low.
+    #[error("{0}")]
+    ReadOnly(String),
+    /// The state cannot be read.
+    #[error("cannot read the ledger state")]
+    State(#[from] StateError),
+    /// The node is shutting down.
+    #[error("the node is shutting down; try another node")]
+    Closed,
+}
+
+/// The source of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// Submitted to this node, which must forward it to the validators.
+    Here,
+    /// Forwarded by a peer, which is responsible for delivering it to the validators.
+    Peer,
+}
+
+impl LedgerHandle {
+    /// Accepts a transaction into the mempool and forwards it to the validators until it is included or expires.
+    ///
+    /// # Errors
+    /// Fails if the ledger would reject the transaction or the mempool has no capacity for it.
+    pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, SubmitError> {
+        let answer = self.submit_all(vec![signed], Origin::Here).pop();
+        answer.unwrap_or_else(|| {
+            Err(StateError::Storage("internal error: no result for the submitted transaction".to_owned()).into())
+        })
+    }
+
+    /// Like [`Self::submit`], but for API clients. Requests are queued and combined, so that signatures are verified in
+    /// batches.
+    ///
+    /// Returns one result per transaction.
+    ///
+    /// # Errors
+    /// The whole call fails if the ledger has stopped or the node is read-only. A read-only node rejects only client
+    /// transactions. It still forwards its own.
+    pub async fn admit(&self, batch: Vec<SignedTransaction>) -> Result<Vec<Result<TxId, SubmitError>>, SubmitError> {
+        if let Some(reason) = self.disk().refusal() {
+            return Err(SubmitError::ReadOnly(reason));
+        }
+        self.0.submissions.admit(batch).await.ok_or(SubmitError::Closed)
+    }
+
+    /// Accepts or rejects each transaction individually. Cheap checks run first, then the signatures are verified as
+    /// one batch.
+    pub(crate) fn submit_all(&self, batch: Vec<SignedTransaction>, origin: Origin) -> Vec<Result<TxId, SubmitError>> {
+        if let Some(reason) = self.halted() {
+            return batch.iter().map(|_| Err(SubmitError::Halted(reason.clone()))).collect();
+        }
+        if let Some(outdated) = self.outdated() {
+            return batch.iter().map(|_| Err(SubmitError::Outdated(outdated))).collect();
+        }
+        let now = TimeMs(clock::wall_ms());
+        let assessed = match self.assess(now, &batch, origin) {
+            Ok(assessed) => assessed,
+            Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
+        };
+        let mut fresh = Vec::new();
+        let mut pool = self.pool();
+        let mut keep = |signed: SignedTransaction, assessed: Result<Option<Assessment>, SubmitError>| {
+            let id = signed.id();
+            if let Some(assessment) = assessed?
+                && pool.insert(now, id, signed.clone(), &assessment)?
+            {
+                fresh.push(signed);
+            }
+            Ok(id)
+        };
+        let answers = batch.into_iter().zip(assessed).map(|(signed, assessed)| keep(signed, assessed)).collect();
+        self.0.metrics.count_drops("pool", pool.take_evicted());
+        drop(pool);
+        if !fresh.is_empty() {
+            if origin == Origin::Here {
+                self.0.outbox.put(fresh);
+                self.0.outbox_filled.notify_one();
+            }
+            self.0.pool_changed.notify_one();
+        }
+        answers
+    }
+
+    /// Validates each transaction against the ledger. The result is `None` for those already in the mempool.
+    fn assess(
+        &self,
+        now: TimeMs,
+        batch: &[SignedTransaction],
+        origin: Origin,
+    ) -> Result<Vec<Result<Option<Assessment>, SubmitError>>, StateError> {
+        let known: Vec<bool> = {
+            let pool = self.pool();
+            batch.iter().map(|signed| pool.contains(&signed.id())).collect()
+        };
+        let assessed = self.read(|state| assess(state, now, batch))?;
+        let fresh_only =
+            |(verdict, known): (Result<_, Rejection>, bool)| if known { Ok(None) } else { Ok(Some(verdict?)) };
+        let mut verdicts: Vec<Result<_, SubmitError>> = assessed.into_iter().zip(known).map(fresh_only).collect();
+        let (places, fresh): (Vec<usize>, Vec<&SignedTransaction>) =
+            batch.iter().enumerate().filter(|(at, _)| matches!(verdicts.get(*at), Some(Ok(Some(_))))).unzip();
+        let oracle = self.0.signatures.as_ref();
+        let errors: Vec<Option<SubmitError>> = match origin {
+            // The batch may combine requests from several clients, so report each invalid signature separately.
+            Origin::Here => {
+                let bad = invalid_signatures(&fresh, oracle).into_iter();
+                bad.map(|key| key.map(|key| Rejection::BadSignature(key).into())).collect()
+            }
+            // Peers must forward only verified transactions. After one invalid signature, reject the rest of the batch.
+            Origin::Peer => {
+                let signed = count_signed(&fresh, oracle);
+                (0..fresh.len()).map(|at| (at >= signed).then_some(SubmitError::Unverified)).collect()
+            }
+        };
+        for (at, error) in places.into_iter().zip(errors) {
+            if let (Some(verdict), Some(error)) = (verdicts.get_mut(at), error) {
+                *verdict = Err(error);
+            }
+        }
+        for (signed, verdict) in batch.iter().zip(&mut verdicts) {
+            if let Ok(Some(assessment)) = verdict
+                && Urgency::claimed_by(&signed.tx.op) > Urgency::None
+            {
+                // Take the read lock per transaction, so that a block commit does not wait for the whole batch.
+                assessment.urgency = self.read(|state| urgency(state, now, signed))?;
+            }
+        }
+        Ok(verdicts)
+    }
+}

@@ -1,0 +1,106 @@
+//! Light-client proofs, verifiable from the genesis alone: transaction receipts, state values and the current validator
+//! set.
+
+use mesh30k_chain_core::{StoredBlock, ValidatorSetProof};
+use mesh30k_consensus::storage::StoreError;
+use mesh30k_ledger::authority::Authority;
+use mesh30k_ledger::execute::Execution;
+use mesh30k_ledger::finality_proof::FinalityProof;
+use mesh30k_ledger::query;
+use mesh30k_ledger::receipt::Receipt;
+use mesh30k_ledger::state::{ChangeSet, StateError};
+use mesh30k_ledger::state_receipt::{ProveError, StateReceipt};
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{Epoch, Height, Round, TxId};
+use mesh30k_ledger::validator_set_change::{ValidatorSetChange, needed_for_certificate};
+
+use super::LedgerHandle;
+use crate::wire::SET_CHANGES_PER_RESPONSE;
+
+/// The reason a state proof cannot be built.
+#[derive(Debug, thiserror::Error)]
+pub enum StateProofError {
+    /// This node does not store the certificate of the last block.
+    #[error(
+        "this node started from the state at block {0} and does not store its certificate; try again after \
+         the next block"
+    )]
+    NoCertificate(Height),
+    /// The proof for this key cannot be constructed.
+    #[error(transparent)]
+    Prove(#[from] ProveError),
+    /// The state cannot be read.
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+fn failed(error: StoreError) -> StateError {
+    StateError::Storage(error.to_string())
+}
+
+impl LedgerHandle {
+    /// Returns the receipt that proves a final transaction.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn receipt(&self, id: &TxId) -> Result<Option<Receipt>, StateError> {
+        let store = self.store();
+        let Some((height, index)) = store.transaction(id).map_err(failed)? else { return Ok(None) };
+        let Some(stored) = store.block(height).map_err(failed)? else { return Ok(None) };
+        let finality = self.finality_of(&stored)?;
+        let StoredBlock { block, outcomes, due, commitment, .. } = stored;
+        let transactions = block.transactions.iter().map(SignedTransaction::id).collect();
+        let execution =
+            Execution { changes: ChangeSet::new(), outcomes, due, commitment, block: block.id(), transactions };
+        Ok(Receipt::build(&block, &execution, finality, index))
+    }
+
+    /// Returns a proof of a key's value, or of its absence, at the last final block. Commits wait until it returns.
+    ///
+    /// # Errors
+    /// Returns a [`StateProofError`] if the proof cannot be built.
+    pub fn state_receipt(&self, key: &[u8]) -> Result<StateReceipt, StateProofError> {
+        let store = self.store();
+        let _reading = store.reading();
+        let height = query::tip(store)?.height;
+        let stored = store.block(height).map_err(failed)?.ok_or(StateProofError::NoCertificate(height))?;
+        Ok(StateReceipt::build(store, key, self.finality_of(&stored)?)?)
+    }
+
+    /// Returns a proof of the validator-set changes since `after`, limited to what fits in one response.
+    ///
+    /// Returns `None` if the last block's certificate is not stored or this node has not reached `after`.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn validator_set_proof(&self, after: (Epoch, Round)) -> Result<Option<ValidatorSetProof>, StateError> {
+        let store = self.store();
+        let _reading = store.reading();
+        let Some(stored) = store.block(query::tip(store)?.height).map_err(failed)? else { return Ok(None) };
+        let certificate = stored.certificate;
+        let place = (certificate.epoch, certificate.round);
+        let next = store.set_changes_after(after, SET_CHANGES_PER_RESPONSE).map_err(failed)?;
+        let last = next.last().map_or(after, ValidatorSetChange::leads_to);
+        if last < place && !store.set_changes_after(last, 1).map_err(failed)?.is_empty() {
+            return Ok(Some(ValidatorSetProof { validator_set_changes: next, certificate: None }));
+        }
+        let known = self.authority(after)?;
+        let validator_set_changes = needed_for_certificate(known.validators(), &next, &certificate).to_vec();
+        Ok((place >= after).then_some(ValidatorSetProof { validator_set_changes, certificate: Some(certificate) }))
+    }
+
+    /// Returns the validator set for an epoch and round. If the stored changes end earlier, returns the last known set.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub(crate) fn authority(&self, place: (Epoch, Round)) -> Result<Authority, StateError> {
+        Ok(Authority::resume(self.genesis(), &self.store().last_set_changes(place).map_err(failed)?))
+    }
+
+    fn finality_of(&self, stored: &StoredBlock) -> Result<FinalityProof, StateError> {
+        let all = self.store().validator_set_changes().map_err(failed)?;
+        let (header, certificate) = (stored.block.header, stored.certificate.clone());
+        let validator_set_changes = needed_for_certificate(&self.genesis().validators, &all, &certificate).to_vec();
+        Ok(FinalityProof { header, commitment: stored.commitment, certificate, validator_set_changes })
+    }
+}

@@ -1,0 +1,87 @@
+//! Paging of large snapshot manifests. The chunk list is untrusted, so the receiver limits its length.
+
+use mesh30k_consensus::finality::snapshot::{MAX_CHUNK_BYTES, MAX_CHUNKS, manifest_bytes_max};
+use mesh30k_ledger::types::Height;
+
+use super::snapshot_sync::SnapshotSyncError;
+use super::wire::{SyncAnswer, SyncRequest};
+
+/// Maximum number of manifest bytes per response.
+const PART_BYTES: usize = 512 * 1_024;
+/// Lower bound of the chunk limit, regardless of memory size.
+const CHUNKS_ALWAYS: usize = 4_096;
+/// Downloaded chunks stay in memory until the state is rebuilt. They may use at most `1 / MEMORY_PART` of the machine's
+/// memory.
+const MEMORY_PART: usize = 4;
+
+/// Returns the maximum number of snapshot chunks that fit in this machine's memory budget.
+pub(crate) fn chunks_max() -> usize {
+    chunks_for(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default())
+}
+
+fn chunks_for(meminfo: &str) -> usize {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
+    let memory_kib: usize = total.and_then(|kib| kib.parse().ok()).unwrap_or(0);
+    (memory_kib / MEMORY_PART / (MAX_CHUNK_BYTES >> 10)).clamp(CHUNKS_ALWAYS, MAX_CHUNKS)
+}
+
+/// Builds the response for one page of an encoded manifest, starting at `offset`.
+pub(crate) fn cut(height: Height, manifest: &[u8], offset: usize) -> SyncAnswer {
+    let Some(rest) = manifest.get(offset..) else { return SyncAnswer::Nothing };
+    match rest.split_at_checked(PART_BYTES) {
+        Some((part, [_, ..])) => SyncAnswer::ManifestPart { height, bytes: part.to_vec() },
+        _ => SyncAnswer::Manifest(rest.to_vec()),
+    }
+}
+
+/// Appends a response to the bytes received so far. Returns the next request, or `None` if the manifest is complete.
+pub(crate) fn join(
+    came: &mut Vec<u8>,
+    answer: SyncAnswer,
+    chunks_max: usize,
+) -> Result<Option<SyncRequest>, SnapshotSyncError> {
+    let (bytes, more_of) = match answer {
+        SyncAnswer::Manifest(bytes) => (bytes, None),
+        SyncAnswer::ManifestPart { height, bytes } if !bytes.is_empty() => (bytes, Some(height)),
+        _ => return Err(SnapshotSyncError::None),
+    };
+    if came.len().saturating_add(bytes.len()) > manifest_bytes_max(chunks_max) {
+        return Err(SnapshotSyncError::TooLarge { chunks_max });
+    }
+    came.extend(bytes);
+    let offset = u32::try_from(came.len()).unwrap_or(u32::MAX);
+    Ok(more_of.map(|height| SyncRequest::ManifestFrom { height, offset }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of responses needed to transfer a manifest of this size.
+    fn answers(bytes: usize, chunks_max: usize) -> Result<usize, SnapshotSyncError> {
+        let manifest: Vec<u8> = (0..251).cycle().take(bytes).collect();
+        let (mut came, mut from, mut answers) = (Vec::new(), 0, 1);
+        while let Some(SyncRequest::ManifestFrom { offset, .. }) =
+            join(&mut came, cut(Height(7), &manifest, from), chunks_max)?
+        {
+            (from, answers) = (offset as usize, answers + 1);
+        }
+        assert!(came == manifest, "other bytes came");
+        Ok(answers)
+    }
+
+    #[test]
+    fn manifest_is_reassembled_within_size_limit() {
+        for (bytes, parts) in [(1, 1), (PART_BYTES, 1), (PART_BYTES + 1, 2), (3 * PART_BYTES, 3)] {
+            assert_eq!(answers(bytes, MAX_CHUNKS).unwrap(), parts, "{bytes} bytes");
+        }
+        assert!(matches!(answers(3 * PART_BYTES, CHUNKS_ALWAYS), Err(SnapshotSyncError::TooLarge { .. })));
+        assert_eq!(cut(Height(7), &[0], 2), SyncAnswer::Nothing);
+    }
+
+    #[test]
+    fn chunk_limit_scales_with_memory() {
+        assert_eq!(chunks_for("MemTotal:       67108864 kB\nMemFree: 1 kB\n"), 16 << 10);
+        assert_eq!(chunks_for(""), CHUNKS_ALWAYS);
+    }
+}

@@ -1,0 +1,86 @@
+//! Missed-vote tracker.
+//!
+//! A certificate needs only a quorum of votes, so certificates do not reveal that one validator has stopped signing.
+//! Only the other validators receive every vote, so they track which votes are missing.
+
+use std::collections::BTreeMap;
+use std::sync::{MutexGuard, PoisonError};
+
+use mesh30k_ledger::types::{NodeId, TimeMs};
+
+use super::handle::{LedgerHandle, ValidatorSide};
+
+/// Minimum number of consecutive missed votes before a validator is reported.
+const MISSED_BLOCKS: u64 = 8;
+/// Minimum duration of a streak of missed votes before a validator is reported, in ms.
+const MISSED_MS: u64 = 10_000;
+
+/// A streak of final blocks without a vote from one validator.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    blocks: u64,
+    first: TimeMs,
+    last: TimeMs,
+}
+
+/// Tracks the missed votes of the other validators in one epoch.
+#[derive(Debug, Default)]
+pub(crate) struct MissedVoteTracker(BTreeMap<NodeId, Gap>);
+
+impl MissedVoteTracker {
+    /// Records a vote, even if it arrives after the block became final. The votes of a distant validator may always
+    /// arrive too late to be in a certificate.
+    pub(crate) fn on_vote(&mut self, from: NodeId) {
+        self.0.remove(&from);
+    }
+
+    pub(crate) fn on_final(&mut self, now: TimeMs, others: impl IntoIterator<Item = NodeId>) {
+        for node in others {
+            let gap = self.0.entry(node).or_insert(Gap { blocks: 0, first: now, last: now });
+            (gap.blocks, gap.last) = (gap.blocks.saturating_add(1), now);
+        }
+    }
+
+    /// Returns the validators that are not voting, each with its number of missed blocks.
+    pub(crate) fn missed(&self) -> Vec<(NodeId, u64)> {
+        let is_long = |gap: &Gap| gap.blocks >= MISSED_BLOCKS && gap.last.since_ms(gap.first) >= MISSED_MS;
+        self.0.iter().filter(|(_, gap)| is_long(gap)).map(|(node, gap)| (*node, gap.blocks)).collect()
+    }
+}
+
+impl ValidatorSide {
+    pub(crate) fn vote_tracker(&self) -> MutexGuard<'_, MissedVoteTracker> {
+        self.vote_tracker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LedgerHandle {
+    /// Returns one diagnostic message for each validator whose votes are missing.
+    #[must_use]
+    pub fn missing_votes(&self) -> Vec<String> {
+        let missed = self.validator().map(|side| side.vote_tracker().missed()).unwrap_or_default();
+        let sentence = |(node, blocks)| {
+            format!(
+                "validator {node} has not voted on the last {blocks} blocks; ask its operator to run `mesh30k doctor`"
+            )
+        };
+        missed.into_iter().map(sentence).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_needs_many_missed_blocks_over_time() {
+        let (mut call, silent, late) = (MissedVoteTracker::default(), NodeId(1), NodeId(2));
+        (0..100).for_each(|ms| call.on_final(TimeMs(ms), [silent, late]));
+        assert!(call.missed().is_empty(), "a burst of blocks");
+        call.on_vote(late);
+        (1..=2).for_each(|n| call.on_final(TimeMs(n * MISSED_MS), [silent, late]));
+        assert_eq!(call.missed(), [(silent, 102)]);
+        call.on_vote(silent);
+        assert!(call.missed().is_empty());
+    }
+}

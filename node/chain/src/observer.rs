@@ -1,0 +1,379 @@
+//! The observer's event loop: a non-voting node that receives certified blocks, executes them and checks the results.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_chain_core::{FinalBlock, RecoveryFollower, StoredBlock, ValidatorSetProof, block_span};
+use mesh30k_consensus::finality::halt::HaltContext;
+use mesh30k_consensus::finality::{FinalTip, HaltReport, Observer, ObserverAction, VoteAnswer};
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::execute::{BlockError, execute_with};
+use mesh30k_ledger::features::validators::ends_epoch;
+use mesh30k_ledger::finality::{Certificate, Commitment};
+use mesh30k_ledger::invariants::InvariantViolation;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{Epoch, Height, NodeId, Round, TimeMs};
+use mesh30k_p2p::Control;
+use mesh30k_runtime::{clock, lanes, shared_tick, supervise};
+use tokio::sync::mpsc;
+
+use super::driver::Ended;
+use super::handle::LedgerHandle;
+use super::peers::Peers;
+use super::validator_set_proof;
+use super::wire::{ANSWER_BYTES_MAX, Announcement, SyncAnswer, SyncRequest};
+
+/// Capacity of the queue of announcements and fetched blocks. Dropped items are fetched again.
+pub(crate) const FEED_MAX: usize = 256;
+/// Timeout of a block request.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time between loop iterations. Pending retries wake the loop earlier.
+const TICK: Duration = Duration::from_secs(5);
+/// Interval at which a peer is polled for new blocks, in case gossip was lost.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Idle time in ms before polling starts. An idle chain produces a block every 5 s.
+const POLL_AFTER_IDLE_MS: u64 = 8_000;
+
+/// An input to the observer's loop.
+pub(crate) enum Feed {
+    /// A gossiped announcement.
+    Announced(NodeId, Box<Announcement>),
+    /// Blocks fetched from a peer.
+    Blocks(NodeId, Vec<(Block, Certificate)>),
+    /// A peer's proof of validator-set changes.
+    ValidatorSetProof(NodeId, Box<ValidatorSetProof>),
+}
+
+/// The state of the observer's event loop.
+pub(crate) struct ObserverDriver {
+    pub(crate) observer: Observer,
+    pub(crate) follower: RecoveryFollower,
+    /// This node's id, if it is registered.
+    pub(crate) own: Option<NodeId>,
+    pub(crate) ledger: LedgerHandle,
+    pub(crate) peers: Peers,
+    pub(crate) control: Control,
+    pub(crate) feeder: mpsc::Sender<Feed>,
+    /// The time at which a block was last executed.
+    pub(crate) applied: Option<TimeMs>,
+    /// Set after the epoch's last block is applied. Also set if the next block needs an unsupported protocol version.
+    pub(crate) is_epoch_over: bool,
+}
+
+fn now() -> TimeMs {
+    TimeMs(clock::wall_ms())
+}
+
+impl ObserverDriver {
+    /// Runs until the input queue closes or the epoch ends. Blocks of the next epoch that arrive early are dropped and
+    /// fetched again later.
+    pub(crate) async fn run(mut self, feed: &mut mpsc::Receiver<Feed>) -> Ended {
+        let mut tip_timer = shared_tick::interval(POLL_INTERVAL);
+        loop {
+            if self.ledger.disk().is_read_only() && !self.wait_for_room(feed).await {
+                return Ended::Closed;
+            }
+            let pause = self.pause();
+            let actions = tokio::select! {
+                fed = feed.recv() => match fed {
+                    Some(Feed::Announced(from, announcement)) => self.on_announcement(from, *announcement),
+                    Some(Feed::Blocks(from, blocks)) => self.on_blocks(from, blocks),
+                    Some(Feed::ValidatorSetProof(from, shown)) => self.on_proof(from, &shown),
+                    None => return Ended::Closed,
+                },
+                _ = tip_timer.tick() => {
+                    self.ask_ahead();
+                    Vec::new()
+                }
+                () = tokio::time::sleep(pause) => self.observer.tick(now()),
+            };
+            self.drain_actions(actions);
+            if self.is_epoch_over {
+                return Ended::EpochOver;
+            }
+        }
+    }
+
+    /// Discards all input until the disk is writable again. Missed blocks are fetched afterwards. Returns `false` if
+    /// the input queue has closed.
+    async fn wait_for_room(&self, feed: &mut mpsc::Receiver<Feed>) -> bool {
+        let disk = self.ledger.disk().clone();
+        loop {
+            tokio::select! {
+                () = disk.writable() => return true,
+                fed = feed.recv() => if fed.is_none() {
+                    return false;
+                }
+            }
+        }
+    }
+
+    fn pause(&self) -> Duration {
+        let until = self.observer.next_wakeup();
+        until.map_or(TICK, |until| {
+            Duration::from_millis(until.0.saturating_sub(now().0)).clamp(Duration::from_millis(1), TICK)
+        })
+    }
+
+    fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
+        let header = announcement.block.as_ref().map_or(&announcement.header, |block| &block.header);
+        if self.ledger.contradicts_checkpoint(header) {
+            return Vec::new();
+        }
+        match announcement.block {
+            Some(block) => self.observer.on_block(now(), from, block, announcement.certificate),
+            None => self.observer.on_announcement(now(), from, announcement.header, announcement.certificate),
+        }
+    }
+
+    fn on_blocks(&mut self, from: NodeId, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
+        let mut actions = Vec::new();
+        let (_, round) = self.place();
+        if blocks.iter().any(|(_, certificate)| certificate.round > round) {
+            // A later round means that the chain was restarted. This node does not know the new validator set yet.
+            self.fetch_validator_set_proof(0);
+        }
+        for (block, certificate) in blocks {
+            if self.is_epoch_over {
+                break;
+            }
+            if self.ledger.contradicts_checkpoint(&block.header) {
+                tracing::warn!(%from, height = %block.header.height, "peer's chain contradicts the trusted checkpoint");
+                break;
+            }
+            if self.follower.keeps(self.observer.tip(), &block, &certificate) {
+                actions.extend(self.keep(block, certificate));
+            } else {
+                actions.extend(self.observer.on_block(now(), from, block, certificate));
+            }
+            // Apply each block immediately, so that the buffer of blocks waiting for execution never fills.
+            self.drain_actions(std::mem::take(&mut actions));
+        }
+        actions
+    }
+
+    fn drain_actions(&mut self, actions: Vec<ObserverAction>) {
+        let mut waiting: std::collections::VecDeque<ObserverAction> = actions.into();
+        while let Some(action) = waiting.pop_front().filter(|_| !self.is_epoch_over) {
+            match action {
+                ObserverAction::Apply { block, certificate } => waiting.extend(self.apply(*block, certificate)),
+                ObserverAction::FetchBody { height, attempt, .. } => self.fetch(height, height, attempt),
+                ObserverAction::FetchRange { from, to, attempt } => self.fetch(from, to, attempt),
+                ObserverAction::Halt { report } => {
+                    tracing::error!(sentence = %report.sentence, "the chain is halted on this node");
+                    self.ledger.halt(&report);
+                }
+            }
+        }
+    }
+
+    fn apply(&mut self, block: Block, certificate: Certificate) -> Vec<ObserverAction> {
+        let height = block.header.height;
+        let _span = block_span(height, certificate.block).entered();
+        let commitment = match self.execute(block, certificate) {
+            Ok(Some(commitment)) => commitment,
+            Ok(None) => return self.observer.on_refused(now(), height),
+            Err(report) => return vec![ObserverAction::Halt { report }],
+        };
+        let mut actions = self.observer.on_applied(now(), height, commitment);
+        actions.extend(self.observer.tick(now()));
+        self.apply_due_restart();
+        actions
+    }
+
+    /// Executes a block and commits it if the result matches its certificate. Returns `None` if execution rejects the
+    /// block.
+    ///
+    /// # Errors
+    /// Returns a halt report if the block violates a ledger invariant.
+    fn execute(&mut self, block: Block, certificate: Certificate) -> Result<Option<Commitment>, Box<HaltReport>> {
+        let height = block.header.height;
+        let store = self.ledger.store().clone();
+        let execution = match execute_with(&store, &block, self.ledger.signatures().as_ref()) {
+            Ok(execution) => execution,
+            Err(BlockError::Broken(breach)) => return Err(self.invariant_violated(height, &breach)),
+            Err(BlockError::State(error)) => super::stop_process(&error),
+            Err(error) => {
+                tracing::error!(%height, %error, "certified block failed to execute");
+                return Ok(None);
+            }
+        };
+        let commitment = execution.commitment;
+        self.applied = Some(now());
+        if commitment.hash() == certificate.commitment {
+            let stored =
+                StoredBlock { block, certificate, outcomes: execution.outcomes, due: execution.due, commitment };
+            let (changes, transactions) = (execution.changes, execution.transactions);
+            let written = store.commit(&FinalBlock {
+                stored: &stored,
+                changes: &changes,
+                transactions: &transactions,
+                position: None,
+            });
+            if let Err(error) = written {
+                super::stop_process(&error);
+            }
+            self.ledger.publish(&stored, &changes, &transactions, false);
+            self.is_epoch_over = ends_epoch(&changes) || self.ledger.outdated().is_some();
+        }
+        Ok(Some(commitment))
+    }
+
+    /// Halts the observer because a block violated a ledger invariant.
+    fn invariant_violated(&mut self, height: Height, breach: &InvariantViolation) -> Box<HaltReport> {
+        let (tip, context) = (self.observer.tip(), self.ledger.context());
+        let at = HaltContext {
+            context: &context,
+            last_final: (tip.height, tip.block),
+            reporter: self.ledger.roster().node_of(&self.control.local_peer_id()),
+            now: now(),
+        };
+        let report = HaltReport::invariant_violated(height, &breach.to_string(), &at);
+        self.observer.resume_halt(report.clone());
+        Box::new(report)
+    }
+
+    /// Returns this node's current epoch and round.
+    fn place(&self) -> (Epoch, Round) {
+        let place = |state: &dyn StateRead| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round));
+        match self.ledger.read(place) {
+            Ok(place) => place,
+            Err(error) => super::stop_process(&error),
+        }
+    }
+
+    /// Handles a peer's validator-set proof. If the proof contains a chain restart, immediately requests the blocks
+    /// that precede the restart.
+    fn on_proof(&mut self, from: NodeId, shown: &ValidatorSetProof) -> Vec<ObserverAction> {
+        if self.observer.halted().is_some() {
+            return Vec::new();
+        }
+        let place = self.place();
+        let authority = match self.ledger.authority(place) {
+            Ok(authority) => authority,
+            Err(error) => super::stop_process(&error),
+        };
+        match self.follower.on_proof(shown, authority, self.observer.tip(), place) {
+            Ok(true) => {
+                self.apply_due_restart();
+                self.fetch_ahead(0);
+            }
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%error, %from, "rejected a peer's validator-set proof"),
+        }
+        Vec::new()
+    }
+
+    /// Applies a block retained by a restart command. The block becomes final if executing it gives the result stated
+    /// in the command.
+    fn keep(&mut self, block: Block, certificate: Certificate) -> Vec<ObserverAction> {
+        let tip = FinalTip::of(&block.header, &certificate);
+        let voted = certificate.commitment;
+        match self.execute(block, certificate) {
+            Ok(Some(own)) if own.hash() == voted => {
+                match self.ledger.read(|state| query::validator_set(state)) {
+                    Ok(validators) => {
+                        self.observer = Observer::new(self.ledger.context(), validators, tip, self.own);
+                    }
+                    Err(error) => super::stop_process(&error),
+                }
+                self.apply_due_restart();
+            }
+            Ok(_) => tracing::error!(
+                height = %tip.height,
+                "a block retained by the restart command produced a different result: this node's state or \
+                 build is faulty; move its data directory aside and join as a new node"
+            ),
+            Err(report) => return vec![ObserverAction::Halt { report }],
+        }
+        Vec::new()
+    }
+
+    /// Applies the pending restart command once the tip reaches the old round's last block. This ends the round.
+    fn apply_due_restart(&mut self) {
+        let Some(handover) = self.follower.due(self.observer.tip()) else { return };
+        if let Err(error) = self.ledger.store().apply_set_change(&handover) {
+            super::stop_process(&error);
+        }
+        let (epoch, round) = handover.leads_to();
+        let height = self.observer.tip().height;
+        tracing::info!(%height, %epoch, %round, "following the operators' chain restart");
+        self.is_epoch_over = true;
+    }
+
+    /// Polls a peer if no block arrived recently. Requests the next blocks, because gossip may have been lost. Also
+    /// requests a validator-set proof, because the set may have changed.
+    fn ask_ahead(&self) {
+        let is_silent = self.applied.is_none_or(|at| now().0.saturating_sub(at.0) >= POLL_AFTER_IDLE_MS);
+        if is_silent && self.observer.halted().is_none() {
+            let attempt = u32::try_from(now().0 / 1_000 % 1_000).unwrap_or(0);
+            self.fetch_ahead(attempt);
+            self.fetch_validator_set_proof(attempt);
+        }
+    }
+
+    fn fetch_ahead(&self, attempt: u32) {
+        let next = self.observer.tip().height.next();
+        let last = Height(next.0.saturating_add(super::wire::BLOCKS_PER_ANSWER - 1));
+        self.fetch(next, last, attempt);
+    }
+
+    fn fetch_validator_set_proof(&self, attempt: u32) {
+        let Some((node, peer)) = self.peers.to_ask(attempt as usize) else { return };
+        let Ok(known) = self.ledger.authority(self.place()) else { return };
+        let (control, feeder) = (self.control.clone(), self.feeder.clone());
+        supervise::spawn("validator-sets", async move {
+            let shown = validator_set_proof::ask(&control, peer, known.place()).await;
+            if let Some(shown) = shown.filter(|shown| !shown.validator_set_changes.is_empty()) {
+                // The proof may be dropped. A full queue means that blocks are arriving, so the proof is not needed.
+                let _ = feeder.try_send(Feed::ValidatorSetProof(node, Box::new(shown)));
+            }
+        });
+    }
+
+    fn fetch(&self, from: Height, to: Height, attempt: u32) {
+        let Some((node, peer)) = self.peers.to_ask(attempt as usize) else { return };
+        let (control, feeder) = (self.control.clone(), self.feeder.clone());
+        supervise::spawn("blocks", async move {
+            let body = Bytes::from(encode(&SyncRequest::Blocks { from, to }));
+            let Ok(answer) = control.request(peer, lanes::SYNC, body, FETCH_TIMEOUT).await else { return };
+            if let Ok(SyncAnswer::Blocks(blocks)) = decode::<SyncAnswer>(&answer, ANSWER_BYTES_MAX)
+                && !blocks.is_empty()
+            {
+                // If the queue is full, drop the blocks. The observer requests them again.
+                let _ = feeder.try_send(Feed::Blocks(node, blocks));
+            }
+        });
+    }
+}
+
+/// Routes announcements to the observer's loop or, on a validator, to the finality tracker.
+#[derive(Clone)]
+pub(crate) struct AnnouncementSink {
+    pub(crate) ledger: LedgerHandle,
+    pub(crate) feeder: mpsc::Sender<Feed>,
+}
+
+impl AnnouncementSink {
+    /// Returns whether this node is a validator that has already finalised the certified block. If so, it has announced
+    /// the block itself.
+    pub(crate) fn knows(&self, certificate: &Certificate) -> bool {
+        let Some(side) = self.ledger.validator() else { return false };
+        let names = |one: &Certificate| (one.height, one.block, one.commitment);
+        let answer = side.shared.core().tracker.answer(certificate.height);
+        matches!(answer, VoteAnswer::Certificate(own) if names(&own) == names(certificate))
+    }
+
+    /// Delivers an announcement received from `from`.
+    pub(crate) fn take(&self, from: NodeId, announcement: Announcement) {
+        let Some(side) = self.ledger.validator() else {
+            // If the queue is full, drop the announcement. The observer fetches missing blocks.
+            let _ = self.feeder.try_send(Feed::Announced(from, Box::new(announcement)));
+            return;
+        };
+        side.shared.core().push(|tracker| tracker.on_certificate(now(), from, announcement.certificate));
+        side.shared.wake();
+    }
+}

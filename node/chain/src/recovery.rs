@@ -1,0 +1,159 @@
+//! Offline recovery of a chain that has halted or lost too many validators.
+//!
+//! These functions run on a stopped node. The `mesh30k-chain-core` crate defines the restart command, who may sign it
+//! and why it is safe.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub use mesh30k_chain_core::{Restart, SignedRestart, SignedStatement};
+
+use mesh30k_chain_core::{ApplyRestartError, RestartRefused, StatementError, apply_restart, make_statement};
+use mesh30k_config::Config;
+use mesh30k_consensus::finality::{FinalTip, HaltReport};
+use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::raft::{Durability, LogError, RaftLog};
+use mesh30k_consensus::storage::StoreError;
+use mesh30k_keys::identity::{IdentityError, NodeIdentity};
+use mesh30k_ledger::finality::{Validator, ValidatorSet};
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_runtime::clock;
+
+use crate::stopped_node::{Stopped, StoppedError};
+use crate::{halt_path, halt_report, open_sign_log};
+
+/// An error from a recovery step.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The node's data directory could not be opened.
+    #[error(transparent)]
+    Stopped(#[from] StoppedError),
+    /// The node's keys cannot be loaded.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error("cannot read or write the node's database")]
+    Store(#[from] StoreError),
+    #[error("cannot read the ledger state")]
+    State(#[from] StateError),
+    #[error(
+        "this node is not a validator in epoch {epoch}: it needs no statement and only has to apply the \
+         restart command; to give it a seat, use its validator key {key}"
+    )]
+    NoValidator { epoch: u32, key: PublicKey },
+    /// The validator's sign log is missing or cannot be trusted.
+    #[error(
+        "this validator's sign log cannot be trusted (see the log output for the reason); it must not take part \
+         in a recovery"
+    )]
+    NoSignLog,
+    /// The validator's Raft log is corrupt.
+    #[error("the Raft log cannot be trusted; this validator must not take part in a recovery")]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Statement(#[from] StatementError),
+    /// A validator seat was requested for a node that is not registered.
+    #[error("node {0} is not registered on the ledger, so it cannot become a validator")]
+    UnknownNode(NodeId),
+    /// The restart command is inconsistent.
+    #[error(transparent)]
+    Refused(#[from] RestartRefused),
+    /// The restart command could not be applied.
+    #[error(transparent)]
+    Obey(#[from] ApplyRestartError),
+    #[error("{path} cannot be {action}")]
+    File {
+        path: PathBuf,
+        action: &'static str,
+        #[source]
+        source: std::io::Error,
+    },
+}
+
+impl Stopped {
+    fn halted(&self) -> Result<Option<HaltReport>, RecoveryError> {
+        let path = halt_path(self.data.path());
+        halt_report(&path).map_err(|source| RecoveryError::File { path, action: "read", source })
+    }
+}
+
+/// Creates this validator's recovery statement: a signed record of its last blocks and votes in the current round. The
+/// validator never votes in that round again.
+///
+/// # Errors
+/// Returns [`RecoveryError`] if the node is not a validator, or if its logs or database cannot be used.
+pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
+    let stopped = Stopped::open(config)?;
+    let key = NodeIdentity::load_or_create(&stopped.data.keys())?.validator();
+    let store = &stopped.store;
+    let (epoch, round) = (query::epoch(store)?, query::tip(store)?.round);
+    let seats = query::validator_set(store)?;
+    let own = seats.0.iter().find(|seat| seat.key == key.public()).map(|seat| seat.node);
+    let me = own.ok_or_else(|| RecoveryError::NoValidator { epoch: epoch.0, key: key.public() })?;
+    let log = RaftLog::open(Arc::clone(&stopped.kv), GroupId::global(epoch.0, round.0), Durability::Synced)?;
+    let tip = store.final_tip()?.ok_or(StatementError::NothingFinal)?;
+    let sign_log = open_sign_log(&stopped.data.sign_log(), store, me, &key, &tip)?;
+    let mut sign_log = sign_log.map_err(|_| RecoveryError::NoSignLog)?;
+    let statement = make_statement(store, &log, &mut sign_log, me, &key)?;
+    stopped.sync()?;
+    Ok(statement)
+}
+
+/// The validator set after a recovery.
+#[derive(Clone, Debug, Default)]
+pub struct NewSeats {
+    /// Existing validators to keep. If empty, all validators that provided a statement are kept.
+    pub keep: Vec<NodeId>,
+    /// New validators, with their validator keys.
+    pub add: Vec<(NodeId, PublicKey)>,
+}
+
+/// Builds a restart command from validators' statements. The command has no effect until the operators sign it.
+///
+/// Any node can build the command if its ledger is as recent as the statements.
+///
+/// # Errors
+/// Returns [`RecoveryError`] if the statements or the new validator set are invalid, or the database cannot be read.
+pub fn order(
+    config: &Config,
+    statements: Vec<SignedStatement>,
+    seats: &NewSeats,
+    valid_until: TimeMs,
+) -> Result<Restart, RecoveryError> {
+    let stopped = Stopped::open(config)?;
+    let store = &stopped.store;
+    let old = query::validator_set(store)?;
+    let stated = |node: NodeId| statements.iter().any(|one| one.statement.node == node);
+    let stays = |node: NodeId| if seats.keep.is_empty() { stated(node) } else { seats.keep.contains(&node) };
+    let mut new: Vec<Validator> = old.0.iter().copied().filter(|seat| stays(seat.node)).collect();
+    for (node, key) in &seats.add {
+        let record = query::node(store, *node)?.ok_or(RecoveryError::UnknownNode(*node))?;
+        new.push(Validator { node: *node, key: *key, account: record.account });
+    }
+    new.sort_unstable_by_key(|seat| seat.node);
+    let at = (query::epoch(store)?, query::tip(store)?.round);
+    let context = query::context(store)?;
+    Ok(Restart::compose(context, statements, &old, ValidatorSet(new), at, valid_until)?)
+}
+
+/// Applies a signed restart command, and renames the halt report if there is one.
+///
+/// Every node in the mesh must do this, whether or not it is a validator.
+///
+/// # Errors
+/// Returns [`RecoveryError`] if the command is rejected or the node's files cannot be updated.
+pub fn apply(config: &Config, signed: &SignedRestart) -> Result<FinalTip, RecoveryError> {
+    let stopped = Stopped::open(config)?;
+    let halted = stopped.halted()?;
+    let cause = halted.as_ref().map(|report| report.cause);
+    let tip = apply_restart(&stopped.store, signed, cause, TimeMs(clock::wall_ms()))?;
+    stopped.sync()?;
+    let path = halt_path(stopped.data.path());
+    if halted.is_some() {
+        let aside = path.with_extension(format!("json.before-round-{}", signed.command.round));
+        std::fs::rename(&path, aside).map_err(|source| RecoveryError::File { path, action: "renamed", source })?;
+    }
+    Ok(tip)
+}

@@ -1,0 +1,393 @@
+//! Snapshot sync: downloads a certified snapshot from several peers in parallel. This is the I/O loop around `Offers`
+//! and `ChunkPlan`.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_chain_core::{
+    ChunkOutcome, ChunkPlan, ChunkRequest, LATE_MS, NextStep, Offer, Offers, SnapshotFailed, ValidatorSetProofError,
+};
+use mesh30k_consensus::finality::FinalTip;
+use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotError};
+use mesh30k_ledger::authority::Authority;
+use mesh30k_ledger::checkpoint::CheckpointError;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Hash, Height};
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+use mesh30k_p2p::{Control, PeerId};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::{lanes, supervise};
+
+use super::handle::LedgerHandle;
+use super::peers::Peers;
+use super::requests::Requests;
+use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
+use super::{manifest_parts, validator_set_proof};
+
+/// Timeout of one request. Slow chunk requests are hedged to another peer long before this timeout.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for downloading a whole manifest.
+const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time between loop iterations, so that new and lost peers are noticed.
+const TICK: Duration = Duration::from_millis(100);
+
+/// An error from downloading a snapshot.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SnapshotSyncError {
+    #[error("the peer has no snapshot")]
+    None,
+    #[error("request to the peer failed: {0}")]
+    Peer(String),
+    #[error("the request task failed; this is a bug")]
+    Defect,
+    #[error("{missing} of {chunks} snapshot chunks are missing and no source is left")]
+    NoSourceLeft { missing: usize, chunks: usize },
+    #[error("the snapshot exceeds {chunks_max} MiB, the limit for this machine's memory")]
+    TooLarge { chunks_max: usize },
+    #[error("the snapshot was rejected")]
+    Refused(#[from] SnapshotError),
+    #[error("the peer's validator-set proof was rejected")]
+    ValidatorSetProof(#[from] ValidatorSetProofError),
+    #[error("the peer's chain contradicts the trusted checkpoint: {0}")]
+    CheckpointMismatch(#[from] CheckpointError),
+    #[error("the snapshot was certified by a validator set older than the trusted checkpoint")]
+    BeforeCheckpoint,
+    #[error("ledger storage failed: {0}")]
+    Storage(String),
+}
+
+impl SnapshotSyncError {
+    /// Returns whether the error proves that the peer is dishonest and should be banned. Inconsistent answers alone are
+    /// no proof, because an honest peer can give them during a validator-set change.
+    const fn proves_dishonesty(&self) -> bool {
+        match self {
+            Self::Refused(error) => {
+                !matches!(error, SnapshotError::UnknownValidators { .. } | SnapshotError::NotAbove { .. })
+            }
+            Self::ValidatorSetProof(error) => matches!(error, ValidatorSetProofError::Authority(_)),
+            Self::CheckpointMismatch(_) => true,
+            _ => false,
+        }
+    }
+}
+
+impl From<SnapshotFailed> for SnapshotSyncError {
+    fn from(failed: SnapshotFailed) -> Self {
+        match failed {
+            SnapshotFailed::Refused(error) => Self::Refused(error),
+            SnapshotFailed::State(error) => Self::Storage(error.to_string()),
+            SnapshotFailed::Storage(error) => Self::Storage(error.to_string()),
+        }
+    }
+}
+
+/// The result of a request.
+enum RequestResult {
+    Near(PeerId),
+    Offer(PeerId, Result<Box<Offer>, SnapshotSyncError>),
+    Chunk { content: Hash, ask: ChunkRequest<PeerId>, answer: Result<Vec<u8>, ChunkOutcome> },
+}
+
+/// A snapshot download in progress.
+struct Download {
+    content: Hash,
+    height: Height,
+    plan: ChunkPlan<PeerId>,
+    assembler: Assembler,
+    pairs: Vec<Pair>,
+}
+
+/// Finds, downloads and installs a snapshot.
+pub(super) struct SnapshotSync<'a> {
+    ledger: &'a LedgerHandle,
+    control: &'a Control,
+    peers: &'a Peers,
+    /// Snapshot sync is used only if a peer has reached this height.
+    far: Height,
+    /// The latest validator set verified so far, from any peer. `None` before the first request.
+    followed: Arc<Mutex<Option<Authority>>>,
+    offers: Offers<PeerId>,
+    requests: Requests<RequestResult>,
+}
+
+impl<'a> SnapshotSync<'a> {
+    /// Creates the sync task. It uses a snapshot if this node is at least `after_blocks` behind.
+    pub(super) fn new(ledger: &'a LedgerHandle, control: &'a Control, peers: &'a Peers, after_blocks: u64) -> Self {
+        let far = Height(ledger.chain_status().tip.height.0.saturating_add(after_blocks));
+        let (offers, requests) = (Offers::new(after_blocks), Requests::new());
+        Self { ledger, control, peers, far, followed: Arc::default(), offers, requests }
+    }
+
+    /// Runs the sync and returns the new tip. Returns `None` if this node is not far behind or no peer has a snapshot.
+    pub(super) async fn run(mut self) -> Option<FinalTip> {
+        loop {
+            let is_connected = self.ask_for_offers();
+            match self.offers.next_step(monotonic()) {
+                NextStep::Near => return None,
+                NextStep::NoOffers if is_connected => {
+                    tracing::warn!("no peer offers a usable snapshot; falling back to block sync");
+                    return None;
+                }
+                NextStep::Wait | NextStep::NoOffers => {
+                    if let Some(heard) = self.next(TICK).await {
+                        self.on_result(heard);
+                    }
+                }
+                NextStep::Take(content) => match self.take(content).await {
+                    Ok(tip) => return Some(tip),
+                    Err(error) => {
+                        tracing::warn!(%error, %content, "snapshot sync failed; discarding this snapshot");
+                        self.offers.refuse(content);
+                    }
+                },
+            }
+        }
+    }
+
+    /// Downloads the snapshot with this content hash, and installs it if it matches its certificate.
+    async fn take(&mut self, content: Hash) -> Result<FinalTip, SnapshotSyncError> {
+        let Offer { manifest, validator_set_changes } =
+            self.offers.offer(content).cloned().ok_or(SnapshotSyncError::None)?;
+        let (height, chunks) = (manifest.manifest().height(), manifest.manifest().chunks.len());
+        let sources = self.offers.sources(content).len();
+        tracing::info!(%height, chunks, sources, "downloading a certified snapshot");
+        let (plan, assembler) = (ChunkPlan::new(chunks), Assembler::new(manifest));
+        let mut download = Download { content, height, plan, assembler, pairs: Vec::new() };
+        while !download.plan.is_complete() {
+            let is_connected = self.ask_for_offers();
+            self.ask_for_chunks(&mut download);
+            if is_connected && download.plan.is_stuck() && !self.offers.may_hear_more(monotonic()) {
+                return Err(SnapshotSyncError::NoSourceLeft { missing: download.plan.missing(), chunks });
+            }
+            let until = download.plan.next_wakeup().map_or(LATE_MS, |at| at.since_ms(monotonic()));
+            match self.next(TICK.min(Duration::from_millis(until.max(1)))).await {
+                Some(RequestResult::Chunk { content, ask, answer }) if content == download.content => {
+                    self.on_chunk(&mut download, ask, answer)?;
+                }
+                Some(heard) => self.on_result(heard),
+                None => {}
+            }
+        }
+        let store = self.ledger.store().clone();
+        let Download { assembler, pairs, .. } = download;
+        // Rebuilding a large state takes seconds.
+        let written = supervise::spawn_blocking("snapshot", move || {
+            // Store the validator-set changes first, because proofs for the new state need them.
+            store.store_set_changes(&validator_set_changes)?;
+            store.install_snapshot(assembler, pairs)
+        });
+        Ok(written.await.map_err(|error| SnapshotSyncError::Storage(error.to_string()))??)
+    }
+
+    /// Requests snapshot offers from peers. Returns whether any peer is connected. Without peers, the caller must keep
+    /// waiting instead of falling back to block sync.
+    fn ask_for_offers(&mut self) -> bool {
+        let is_connected = !self.control.peers().is_empty();
+        let connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
+        for peer in self.offers.to_ask(monotonic(), connected) {
+            let (ledger, control, far) = (self.ledger.clone(), self.control.clone(), self.far);
+            let followed = Arc::clone(&self.followed);
+            self.requests.start(RequestResult::Offer(peer, Err(SnapshotSyncError::Defect)), async move {
+                match offer_of(&ledger, &control, peer, far, &followed).await {
+                    Ok(Some(offer)) => RequestResult::Offer(peer, Ok(Box::new(offer))),
+                    Ok(None) => RequestResult::Near(peer),
+                    Err(error) => RequestResult::Offer(peer, Err(error)),
+                }
+            });
+        }
+        is_connected
+    }
+
+    fn ask_for_chunks(&mut self, download: &mut Download) {
+        for peer in self.offers.sources(download.content) {
+            download.plan.add_source(peer);
+        }
+        let due = download.plan.due(monotonic());
+        self.ledger.metrics().count_late_chunks(due.late);
+        for ask in due.asks {
+            let (control, content, height) = (self.control.clone(), download.content, download.height);
+            let failure = RequestResult::Chunk { content, ask, answer: Err(ChunkOutcome::Failed) };
+            self.requests.start(failure, async move {
+                let answer = chunk_of(&control, ask, height).await;
+                RequestResult::Chunk { content, ask, answer }
+            });
+        }
+    }
+
+    /// Returns the next result, or `None` if none arrives within `at_most`.
+    async fn next(&mut self, at_most: Duration) -> Option<RequestResult> {
+        if self.requests.is_empty() {
+            tokio::time::sleep(at_most).await;
+            return None;
+        }
+        tokio::time::timeout(at_most, self.requests.next()).await.ok().flatten()
+    }
+
+    fn on_result(&mut self, heard: RequestResult) {
+        match heard {
+            RequestResult::Near(peer) => self.offers.on_near(monotonic(), peer),
+            RequestResult::Offer(peer, Ok(offer)) => self.offers.on_offer(monotonic(), peer, *offer),
+            RequestResult::Offer(peer, Err(error)) => {
+                let node = self.peers.node_of(&peer);
+                tracing::warn!(%error, ?node, %peer, "no usable snapshot offer from peer");
+                if error.proves_dishonesty() {
+                    self.offers.exclude(peer);
+                } else {
+                    self.offers.on_failed(monotonic(), peer);
+                }
+            }
+            // A chunk of an abandoned download.
+            RequestResult::Chunk { .. } => {}
+        }
+    }
+
+    /// Verifies and records the response to a chunk request.
+    ///
+    /// # Errors
+    /// Fails if the chunk matches the manifest but is malformed, which means that the manifest is forged.
+    fn on_chunk(
+        &mut self,
+        download: &mut Download,
+        ask: ChunkRequest<PeerId>,
+        answer: Result<Vec<u8>, ChunkOutcome>,
+    ) -> Result<(), SnapshotSyncError> {
+        let ChunkRequest { source, chunk } = ask;
+        let outcome = match answer {
+            Ok(_) if !download.plan.is_missing(chunk) => ChunkOutcome::Repeated,
+            Ok(bytes) => match download.assembler.on_chunk(chunk, &bytes) {
+                Ok(pairs) => {
+                    download.pairs.extend(pairs);
+                    ChunkOutcome::Kept
+                }
+                Err(SnapshotError::NotWanted { .. }) => ChunkOutcome::Repeated,
+                Err(error @ SnapshotError::ChunkContent { .. }) => return Err(error.into()),
+                Err(error) => {
+                    tracing::warn!(%error, node = ?self.peers.node_of(&source), peer = %source, "peer sent an invalid snapshot chunk");
+                    ChunkOutcome::Wrong
+                }
+            },
+            Err(outcome) => outcome,
+        };
+        self.ledger.metrics().count_chunk(outcome);
+        let was_source = download.plan.is_source(&source);
+        download.plan.on_outcome(source, chunk, outcome);
+        if outcome == ChunkOutcome::Wrong {
+            self.offers.exclude(source);
+        } else if was_source && !download.plan.is_source(&source) {
+            self.offers.on_failed(monotonic(), source);
+        }
+        Ok(())
+    }
+}
+
+async fn ask(control: &Control, peer: PeerId, request: &SyncRequest) -> Result<SyncAnswer, SnapshotSyncError> {
+    let body = Bytes::from(encode(request));
+    let answer = control
+        .request(peer, lanes::SYNC, body, ANSWER_TIMEOUT)
+        .await
+        .map_err(|error| SnapshotSyncError::Peer(error.to_string()))?;
+    decode(&answer, ANSWER_BYTES_MAX).map_err(|error| SnapshotSyncError::Peer(error.to_string()))
+}
+
+/// Fetches and verifies the snapshot offer of `peer`. Returns `None` if the peer is below height `far`.
+async fn offer_of(
+    ledger: &LedgerHandle,
+    control: &Control,
+    peer: PeerId,
+    far: Height,
+    followed: &Mutex<Option<Authority>>,
+) -> Result<Option<Offer>, SnapshotSyncError> {
+    match ask(control, peer, &SyncRequest::Tip).await? {
+        SyncAnswer::Tip { height, .. } if height < far => return Ok(None),
+        SyncAnswer::Tip { .. } => {}
+        _ => return Err(SnapshotSyncError::Peer("unexpected response to a tip request".to_owned())),
+    }
+    let manifest = tokio::time::timeout(MANIFEST_TIMEOUT, manifest_of(control, peer)).await;
+    let manifest = manifest.map_err(|_| SnapshotSyncError::Peer("the manifest download timed out".to_owned()))??;
+    let (authority, validator_set_changes) = follow_set_changes(ledger, control, peer, followed).await?;
+    let own = ledger.chain_status().tip.height;
+    let manifest = manifest.verify(&ledger.context(), authority.validators(), own)?;
+    if let Some(checkpoint) = ledger.checkpoint() {
+        let (epoch, _) = authority.place();
+        checkpoint.check_header(&manifest.manifest().header)?;
+        checkpoint.check_validators(epoch, authority.validators())?;
+        if epoch < checkpoint.epoch {
+            return Err(SnapshotSyncError::BeforeCheckpoint);
+        }
+    }
+    Ok(Some(Offer { manifest, validator_set_changes }))
+}
+
+/// Downloads the manifest of `peer`. Only its size is checked.
+async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, SnapshotSyncError> {
+    let (chunks_max, mut bytes, mut next) = (manifest_parts::chunks_max(), Vec::new(), Some(SyncRequest::Manifest));
+    while let Some(request) = next {
+        next = manifest_parts::join(&mut bytes, ask(control, peer, &request).await?, chunks_max)?;
+    }
+    let manifest = Manifest::decode(&bytes)?;
+    if manifest.chunks.len() > chunks_max {
+        return Err(SnapshotSyncError::TooLarge { chunks_max });
+    }
+    Ok(manifest)
+}
+
+/// Returns the validator set that this node currently trusts, or the genesis set if the store cannot be read.
+fn authority_here(ledger: &LedgerHandle) -> Authority {
+    let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
+    place.and_then(|place| ledger.authority(place)).unwrap_or_else(|_| Authority::of(ledger.genesis()))
+}
+
+/// Fetches and verifies the validator-set changes after `followed` from `peer`. Returns the resulting validator set and
+/// any changes not yet stored.
+///
+/// Changes arrive in pages. To bound memory use, each page is stored as soon as a later page confirms it.
+async fn follow_set_changes(
+    ledger: &LedgerHandle,
+    control: &Control,
+    peer: PeerId,
+    followed: &Mutex<Option<Authority>>,
+) -> Result<(Authority, Vec<ValidatorSetChange>), SnapshotSyncError> {
+    let known = followed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let mut authority = known.unwrap_or_else(|| authority_here(ledger));
+    let mut last = Vec::new();
+    while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
+        let next = shown.verify(authority.clone())?;
+        if let Some(checkpoint) = ledger.checkpoint() {
+            checkpoint.check_validators(authority.place().0, authority.validators())?;
+            for handover in &shown.validator_set_changes {
+                checkpoint.check_validators(handover.leads_to().0, handover.validators())?;
+            }
+        }
+        if shown.certificate.is_some() {
+            last.extend(shown.validator_set_changes);
+            return Ok((next, last));
+        }
+        if next.place() <= authority.place() {
+            return Err(SnapshotSyncError::Peer(
+                "the validator-set proof is incomplete but contains no new changes".to_owned(),
+            ));
+        }
+        ledger.store().store_set_changes(&last).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?;
+        let mut followed = followed.lock().unwrap_or_else(PoisonError::into_inner);
+        if followed.as_ref().is_none_or(|known| known.place() < authority.place()) {
+            *followed = Some(authority);
+        }
+        (authority, last) = (next, shown.validator_set_changes);
+    }
+    Ok((authority, last))
+}
+
+/// Fetches a chunk without verifying it. The error is the outcome to report to the plan.
+async fn chunk_of(control: &Control, ask: ChunkRequest<PeerId>, height: Height) -> Result<Vec<u8>, ChunkOutcome> {
+    let index = u32::try_from(ask.chunk).unwrap_or(u32::MAX);
+    let body = Bytes::from(encode(&SyncRequest::Chunk { height, index }));
+    let answer = control.request(ask.source, lanes::SYNC, body, ANSWER_TIMEOUT).await;
+    match decode(&answer.map_err(|_| ChunkOutcome::Failed)?, ANSWER_BYTES_MAX) {
+        Ok(SyncAnswer::Chunk(bytes)) => Ok(bytes),
+        Ok(SyncAnswer::Nothing) => Err(ChunkOutcome::Absent),
+        Ok(_) | Err(_) => Err(ChunkOutcome::Wrong),
+    }
+}

@@ -1,0 +1,207 @@
+//! Sponsored registration: a validator pays the registration fee of a joining node, which has no funds yet.
+//!
+//! To resist Sybil attacks, each request must pass a rate limit and basic validation, and must solve a proof-of-work
+//! puzzle. Requests are processed one at a time, and puzzles are verified on a blocking thread so that Raft is not
+//! delayed.
+
+mod puzzle;
+mod rate_limit;
+
+pub use puzzle::{Puzzle, Solution};
+pub use rate_limit::DIFFICULTY_FACTOR_MAX;
+
+use bytes::Bytes;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::execute::check;
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::operation::{Operation, RegisterHost};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_p2p::{AddressPrefix, Multiaddr, PeerId, PeerInfo, Permit, Reply, dial_back};
+use mesh30k_runtime::{clock, roster, supervise};
+use tokio::sync::mpsc;
+
+use super::handle::{LedgerHandle, SubmitError};
+use super::wire::{SponsorAnswer, SponsorRequest};
+use rate_limit::{Declined, SponsorLimits, SponsorRateLimiter};
+
+/// Capacity of the request queue. It is small so that queued requests are answered before they time out.
+const WAITING_MAX: usize = 16;
+/// Maximum age of a puzzle's reference block, in ms.
+const PUZZLE_MAX_AGE_MS: u64 = 300_000;
+
+/// The sending side of the sponsorship request queue.
+pub(crate) struct SponsorQueue(mpsc::Sender<PendingRequest>);
+
+/// A pending sponsorship request.
+pub(crate) struct PendingRequest {
+    peer: PeerId,
+    request: SponsorRequest,
+    reply: Reply,
+    /// The rate-limit permit, held until the request is answered.
+    pass: Permit,
+}
+
+impl SponsorQueue {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<PendingRequest>) {
+        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        (Self(sender), receiver)
+    }
+
+    /// Queues a request, or refuses it immediately if the queue is full.
+    pub(crate) fn ask(&self, peer: PeerId, request: SponsorRequest, reply: Reply, pass: Permit) {
+        if let Err(refused) = self.0.try_send(PendingRequest { peer, request, reply, pass }) {
+            let busy = SponsorAnswer::Refused(
+                "temporarily unavailable: too many sponsorship requests are queued; try another validator".to_owned(),
+            );
+            refused.into_inner().reply.send(Bytes::from(encode(&busy)));
+        }
+    }
+}
+
+/// Processes sponsorship requests sequentially.
+pub(crate) struct SponsorService {
+    asked: mpsc::Receiver<PendingRequest>,
+    limiter: SponsorRateLimiter,
+    ledger: LedgerHandle,
+    /// The key of the validator's account, which pays the fees.
+    key: SecretKey,
+}
+
+impl SponsorService {
+    pub(crate) fn new(asked: mpsc::Receiver<PendingRequest>, ledger: LedgerHandle, key: SecretKey) -> Self {
+        Self { asked, limiter: SponsorRateLimiter::default(), ledger, key }
+    }
+
+    /// Runs until the request queue closes.
+    pub(crate) async fn run(&mut self) {
+        while let Some(PendingRequest { peer, request, reply, pass }) = self.asked.recv().await {
+            let (ledger, examined) = (self.ledger.clone(), self.examine(peer, request).await);
+            // Spawn a task so that a slow dial-back delays no other request. The rate limiter bounds the number of
+            // concurrent dial-backs.
+            supervise::spawn("sponsoring", async move {
+                let answer = match examined {
+                    Ok(Examined::Earned(asker, signed)) => pay(&ledger, &asker, *signed).await,
+                    Ok(Examined::MoreWorkRequired { tries }) => Ok(SponsorAnswer::MoreWorkRequired { tries }),
+                    Err(reason) => Err(reason),
+                };
+                let answer = answer.unwrap_or_else(SponsorAnswer::Refused);
+                ledger.metrics().conduct.count_sponsor_request(match answer {
+                    SponsorAnswer::Sponsored(_) => "sponsored",
+                    SponsorAnswer::MoreWorkRequired { .. } => "harder",
+                    SponsorAnswer::Refused(_) => "refused",
+                });
+                drop(pass);
+                reply.send(Bytes::from(encode(&answer)));
+            });
+        }
+    }
+
+    /// Validates a request, running the cheapest checks first. The error is the refusal message.
+    async fn examine(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Examined, String> {
+        let SponsorRequest { mut signed, solution } = request;
+        if self.ledger.validator().is_none() {
+            return Err("this node is not a validator".to_owned());
+        }
+        if !signed.tx.op.is_sponsorable() {
+            return Err(format!("only registrations are sponsored, not {}", signed.tx.op.name()));
+        }
+        if signed.tx.sponsor != Some(KeyPolicy::single(self.key.public()).account()) {
+            return Err("the transaction names a different sponsor".to_owned());
+        }
+        let terms = self.ledger.read(terms).map_err(|error| error.to_string())?;
+        // The rate limit is per IP address prefix, and a relay would hide the requester's address.
+        let info = self
+            .ledger
+            .control()
+            .peer(&peer)
+            .filter(|info| !info.is_relayed())
+            .ok_or("sponsorship needs a direct connection, not a relayed one")?;
+        let prefix = AddressPrefix::of(&info.address);
+        match self.limiter.take(clock::monotonic(), prefix, solution.map_or(0, |solution| solution.tries), terms) {
+            Ok(()) => {}
+            Err(Declined::MoreWorkRequired { tries }) => return Ok(Examined::MoreWorkRequired { tries }),
+            Err(declined) => return Err(declined.to_string()),
+        }
+        signed.add_sponsor_signature(&self.key);
+        let (now, oracle) = (TimeMs(clock::wall_ms()), self.ledger.signatures().as_ref());
+        let verdict =
+            self.ledger.read(|state| check(state, now, &signed, oracle)).map_err(|error| error.to_string())?;
+        verdict.map_err(|rejection| rejection.to_string())?;
+        if terms.tries > 0 {
+            check_work(&self.ledger, &signed.tx, solution, now).await?;
+        }
+        self.limiter.on_sponsored(clock::monotonic());
+        Ok(Examined::Earned(info, signed))
+    }
+}
+
+enum Examined {
+    /// The request is approved. Holds the requesting peer and the transaction, now signed by the sponsor.
+    Earned(PeerInfo, Box<SignedTransaction>),
+    MoreWorkRequired {
+        tries: u64,
+    },
+}
+
+async fn pay(ledger: &LedgerHandle, asker: &PeerInfo, signed: SignedTransaction) -> Result<SponsorAnswer, String> {
+    check_addresses(ledger, asker, &signed.tx).await?;
+    match ledger.submit(signed) {
+        Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
+        Err(error @ SubmitError::Rejected(_)) => Err(error.to_string()),
+        Err(error) => Err(format!("temporarily unavailable: {error}")),
+    }
+}
+
+fn terms(state: &dyn StateRead) -> Result<SponsorLimits, StateError> {
+    let parameters = query::parameters(state)?;
+    let per_prefix = parameters.get(Parameter::RegistrationsPerPrefix);
+    Ok(SponsorLimits::new(parameters.get(Parameter::RegistrationTries), per_prefix, query::validator_set(state)?.len()))
+}
+
+/// Verifies that the solution belongs to this transaction and refers to a recent block.
+async fn check_work(
+    ledger: &LedgerHandle,
+    tx: &Transaction,
+    solution: Option<Solution>,
+    now: TimeMs,
+) -> Result<(), String> {
+    let solution = solution.ok_or("the request has no puzzle solution")?;
+    let height = solution.height;
+    let known = ledger.store().block(height).map_err(|error| error.to_string())?;
+    let block =
+        known.ok_or_else(|| format!("the puzzle refers to block {height}, which is not final on this node"))?.block;
+    let age_ms = now.since_ms(block.header.time);
+    if age_ms > PUZZLE_MAX_AGE_MS {
+        let (age_s, limit_s) = (age_ms / 1_000, PUZZLE_MAX_AGE_MS / 1_000);
+        return Err(format!("the puzzle refers to block {height}, which is {age_s} s old; the limit is {limit_s} s"));
+    }
+    let puzzle = Puzzle::new(&ledger.context(), &tx.account, tx.nonce, &block.id());
+    let checked = supervise::spawn_blocking("puzzle", move || puzzle.is_solved_by(&solution)).await;
+    let is_solved = checked.map_err(|error| error.to_string())?;
+    if is_solved { Ok(()) } else { Err("the puzzle solution is invalid".to_owned()) }
+}
+
+/// Dials the node back at its declared addresses. The ledger treats a validator's sponsorship as an attestation that
+/// the node is reachable.
+async fn check_addresses(ledger: &LedgerHandle, asker: &PeerInfo, tx: &Transaction) -> Result<(), String> {
+    let (peer, named) = match &tx.op {
+        Operation::RegisterHost(RegisterHost { node: Some(node), .. }) => {
+            (roster::peer_of(&node.registration.transport_key), &node.registration.addresses)
+        }
+        Operation::ChangeAddresses(change) => {
+            let node = ledger.read(|state| query::node_of_account(state, &tx.account)).ok().flatten();
+            (node.and_then(|node| ledger.roster().peer_of(node)), &change.addresses)
+        }
+        _ => return Ok(()),
+    };
+    let addresses: Vec<Multiaddr> = named.iter().filter_map(|text| text.parse().ok()).collect();
+    if named.is_empty() || (peer == Some(asker.peer) && dial_back(asker, &addresses).await) {
+        return Ok(());
+    }
+    Err("the node is not reachable at any of its declared addresses; open its port, or declare no addresses".to_owned())
+}

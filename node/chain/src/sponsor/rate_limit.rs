@@ -1,0 +1,120 @@
+//! Rate limiting of sponsored registrations: an hourly limit per address prefix, and a proof-of-work difficulty that
+//! rises with load.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_p2p::AddressPrefix;
+
+const HOUR_MS: u64 = 3_600_000;
+const MINUTE_MS: u64 = 60_000;
+/// Baseline rate of registrations per minute. Above it, the puzzle difficulty doubles each time the rate doubles.
+const BASELINE_PER_MINUTE: usize = 10;
+/// Maximum puzzle difficulty, as a multiple of the base difficulty set by governance. At this difficulty, a small
+/// machine needs up to half a minute.
+pub const DIFFICULTY_FACTOR_MAX: u64 = 8;
+/// Maximum number of requests that the rate limiter tracks. At the limit, the oldest are dropped even if they are less
+/// than an hour old.
+const TRACKED_MAX: usize = 65_536;
+
+/// The limits derived from the ledger's parameters and the number of validators.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SponsorLimits {
+    /// Base puzzle difficulty in expected attempts. 0 disables the puzzle.
+    pub(super) tries: u64,
+    /// This validator's hourly request limit per IP address prefix. 0 means unlimited.
+    pub(super) per_prefix: u64,
+}
+
+impl SponsorLimits {
+    /// Divides the network-wide limit per IP address prefix among the validators, so that a client cannot exceed the
+    /// limit by asking each validator in turn.
+    #[must_use]
+    pub(super) fn new(tries: u64, registrations_per_prefix: u64, validators: usize) -> Self {
+        let share = registrations_per_prefix.checked_div(validators.max(1) as u64).unwrap_or(0);
+        Self { tries, per_prefix: share.max(registrations_per_prefix.min(1)) }
+    }
+}
+
+/// The reason a request is declined without being processed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Declined {
+    #[error(
+        "rate limit reached: this validator processes at most {limit} registrations per hour from {prefix}; \
+         try another validator, or try again within an hour"
+    )]
+    Prefix { prefix: AddressPrefix, limit: u64 },
+    #[error("the registration rate is high, so the puzzle now requires {tries} attempts")]
+    MoreWorkRequired { tries: u64 },
+}
+
+/// Sliding-window rate limiter for the sponsorship requests of the last hour.
+#[derive(Debug, Default)]
+pub(super) struct SponsorRateLimiter {
+    /// Admitted requests, oldest first.
+    taken: VecDeque<(TimeMs, AddressPrefix)>,
+    of_prefix: BTreeMap<AddressPrefix, u64>,
+    /// Times of recent sponsorships, oldest first.
+    sponsored: VecDeque<TimeMs>,
+}
+
+impl SponsorRateLimiter {
+    /// Admits a request. `tries` is the claimed difficulty of its puzzle solution. An admitted request counts against
+    /// the limit even if it is rejected later.
+    ///
+    /// # Errors
+    /// Returns [`Declined`]. A declined request does not count against the limit.
+    pub(super) fn take(
+        &mut self,
+        now: TimeMs,
+        prefix: AddressPrefix,
+        tries: u64,
+        terms: SponsorLimits,
+    ) -> Result<(), Declined> {
+        self.forget(now);
+        let count = self.of_prefix.get(&prefix).copied().unwrap_or(0);
+        if terms.per_prefix > 0 && count >= terms.per_prefix {
+            return Err(Declined::Prefix { prefix, limit: terms.per_prefix });
+        }
+        let needed = terms.tries.saturating_mul(self.difficulty_factor(now));
+        if tries < needed {
+            return Err(Declined::MoreWorkRequired { tries: needed });
+        }
+        self.taken.push_back((now, prefix));
+        self.of_prefix.insert(prefix, count.saturating_add(1));
+        Ok(())
+    }
+
+    /// Records a granted sponsorship. Only granted sponsorships raise the difficulty; otherwise an attacker could raise
+    /// it for free by sending invalid solutions.
+    pub(super) fn on_sponsored(&mut self, now: TimeMs) {
+        if (self.sponsored.len() / BASELINE_PER_MINUTE) as u64 >= DIFFICULTY_FACTOR_MAX {
+            self.sponsored.pop_front();
+        }
+        self.sponsored.push_back(now);
+    }
+
+    /// Returns the current difficulty multiplier.
+    fn difficulty_factor(&self, now: TimeMs) -> u64 {
+        let older = self.sponsored.partition_point(|at| now.since_ms(*at) >= MINUTE_MS);
+        let doublings = (self.sponsored.len().saturating_sub(older) / BASELINE_PER_MINUTE).checked_ilog2();
+        doublings.map_or(1, |doublings| 2_u64.saturating_pow(doublings)).min(DIFFICULTY_FACTOR_MAX)
+    }
+
+    fn forget(&mut self, now: TimeMs) {
+        while let Some((at, prefix)) = self.taken.front().copied()
+            && (now.since_ms(at) >= HOUR_MS || self.taken.len() >= TRACKED_MAX)
+        {
+            self.taken.pop_front();
+            if let Some(count) = self.of_prefix.get_mut(&prefix) {
+                *count = count.saturating_sub(1);
+                if *count == 0 {
+                    self.of_prefix.remove(&prefix);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,124 @@
+//! Stall diagnostics: explains why the chain has stalled, or only appears to because a clock is wrong.
+
+use mesh30k_consensus::finality::halt::RECOVER_COMMAND;
+use mesh30k_ledger::types::{Height, SpanMs, TimeMs};
+
+/// If no block arrives for this many ms, the chain is considered not to be advancing. Equals three idle block
+/// intervals.
+const NO_PROGRESS_MS: u64 = 15_000;
+/// If no block arrives for this many ms, a stall is reported. Equals twelve idle block intervals.
+const STALLED_MS: u64 = 60_000;
+/// Maximum clock skew between block time and the local clock, in ms. Validators enforce the same limit.
+const CLOCKS_APART_MS: u64 = mesh30k_chain_core::MAX_ORDER_AHEAD_MS;
+
+/// A node's view of the chain's progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Progress {
+    /// The local wall-clock time, which may be wrong.
+    pub(crate) now: TimeMs,
+    /// The height of the last final block.
+    pub(crate) height: Height,
+    pub(crate) block_time: TimeMs,
+    /// Time since the last block became final on this node, measured by the monotonic clock. Initially the time since
+    /// startup.
+    pub(crate) still_ms: u64,
+    /// Whether any block has become final since the node started.
+    pub(crate) has_advanced: bool,
+}
+
+impl Progress {
+    /// Returns a message with the problem and its remedy, or `None` if the chain is healthy.
+    pub(crate) fn complaint(&self) -> Option<String> {
+        let Self { now, height, block_time, still_ms, has_advanced } = *self;
+        let (ahead_ms, behind_ms) = (block_time.0.saturating_sub(now.0), now.0.saturating_sub(block_time.0));
+        if height.0 == 0 {
+            return (still_ms > STALLED_MS).then(|| {
+                format!(
+                    "this node has no block after {}: either it is still downloading a snapshot, or fewer \
+                     than two thirds of the validators are running and reachable",
+                    SpanMs(still_ms)
+                )
+            });
+        }
+        // Block timestamps reveal a wrong local clock only while new blocks are arriving.
+        let do_blocks_arrive = has_advanced && still_ms <= NO_PROGRESS_MS;
+        if ahead_ms > CLOCKS_APART_MS {
+            let apart = SpanMs(ahead_ms);
+            return Some(if !do_blocks_arrive {
+                format!(
+                    "no block can become final for another {apart}: the timestamp of the last block, \
+                     {height}, is that far ahead of this node's clock, and block time never decreases. If \
+                     most validators' clocks were fast and have been corrected, the chain resumes \
+                     automatically at that time. If this node's clock is wrong, correct it"
+                )
+            } else {
+                format!(
+                    "this node's clock is {apart} behind the timestamps of new blocks: correct it, or \
+                     transactions signed on this node will be rejected as expired"
+                )
+            });
+        }
+        if still_ms > STALLED_MS {
+            return Some(format!(
+                "no block has become final on this node for {}, and the last is block {height}: fewer than \
+                 two thirds of the validators are reachable and in agreement; if the others are lost \
+                 permanently, see `{RECOVER_COMMAND}` and docs/guides/recovery.md",
+                SpanMs(still_ms)
+            ));
+        }
+        (behind_ms > STALLED_MS).then(|| {
+            let why = if do_blocks_arrive {
+                "although blocks are arriving: either this node is catching up, or its clock is that far \
+                 ahead; if this persists, correct the clock"
+            } else {
+                "and no newer block is arriving: either this node has not reached the validators yet, or the \
+                 chain has stalled"
+            };
+            format!("the last final block, {height}, is {} old by this node's clock, {why}", SpanMs(behind_ms))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn complaint(block_ahead_ms: i64, still_ms: u64) -> Option<String> {
+        let now = TimeMs(100 * HOUR_MS);
+        let block_time = TimeMs(now.0.saturating_add_signed(block_ahead_ms));
+        Progress { now, height: Height(7), block_time, still_ms, has_advanced: true }.complaint()
+    }
+
+    #[test]
+    fn missing_blocks_are_not_blamed_on_clock() {
+        let started = |height, still_ms, has_advanced| {
+            Progress { now: TimeMs(HOUR_MS), height: Height(height), block_time: TimeMs(0), still_ms, has_advanced }
+                .complaint()
+        };
+        for said in [started(7, 1_000, false), started(7, 59_000, false), started(7, 20_000, true)] {
+            assert!(said.as_ref().unwrap().ends_with("the chain has stalled"), "{said:?}");
+        }
+        assert_eq!(started(0, 59_000, false), None);
+        assert!(started(0, 61_000, false).unwrap().contains("no block after 1 min 1 s"));
+    }
+
+    #[test]
+    fn message_names_cause_and_duration() {
+        let hour = HOUR_MS as i64;
+        assert_eq!(complaint(-5_000, 5_000), None);
+        assert_eq!(complaint(2_000, 1_000), None);
+        for (ahead_ms, still_ms, said) in [
+            (hour - 90_000, 90_000, "no block can become final for another 58 min 30 s"),
+            (hour, 1_000, "this node's clock is 1 h behind"),
+            (-hour, 1_000, "or its clock is that far ahead"),
+            (-hour, HOUR_MS, "no block has become final on this node for 1 h, and the last is block 7"),
+            // The duration comes from the monotonic clock, not the wall clock.
+            (0, 61_000, "no block has become final on this node for 1 min 1 s"),
+        ] {
+            let complaint = complaint(ahead_ms, still_ms).unwrap();
+            assert!(complaint.contains(said), "{complaint}");
+        }
+    }
+}

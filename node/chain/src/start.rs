@@ -1,0 +1,267 @@
+//! Ledger startup: opens the store or writes the genesis, then starts the validator or observer loop.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use mesh30k_chain_core::LedgerStore;
+use mesh30k_config::LedgerSettings;
+use mesh30k_consensus::finality::{FinalTip, SignLog, SignLogError, SignLogExpectation, VoteKey};
+use mesh30k_consensus::raft::GroupError;
+use mesh30k_consensus::storage::{KvStore, StoreError};
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::checkpoint::{Checkpoint, CheckpointError};
+use mesh30k_ledger::genesis::{Genesis, GenesisError};
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Epoch, Hash, NodeId};
+use mesh30k_p2p::{AcceptError, Control};
+use mesh30k_runtime::disk::DiskHandle;
+use mesh30k_runtime::lanes;
+use mesh30k_runtime::raft::ProcessGroups;
+use mesh30k_runtime::roster::SharedRoster;
+use mesh30k_runtime::supervise::{spawn_critical, spawn_restarted};
+use mesh30k_runtime::telemetry::Metrics;
+use tokio::sync::mpsc;
+
+use super::announcer::Announcer;
+use super::epochs::Epochs;
+use super::evidence::EvidenceStore;
+use super::handle::evidence;
+use super::handle::{FinalBlockTip, HandleParts, LedgerHandle, halt_path};
+use super::observer::{AnnouncementSink, FEED_MAX};
+use super::peers::Peers;
+use super::sponsor::{SponsorQueue, SponsorService};
+use super::submission_queue::{self, SubmissionQueue};
+use super::sync::SyncServer;
+use super::{submission, upgrade};
+
+/// An error from starting the ledger.
+#[derive(Debug, thiserror::Error)]
+pub enum LedgerStartError {
+    /// The genesis is invalid.
+    #[error("invalid genesis")]
+    Genesis(#[from] GenesisError),
+    /// The data directory belongs to another chain.
+    #[error(
+        "this data directory belongs to the chain with genesis {found}, but the network's genesis is {expected}; \
+         use another data directory"
+    )]
+    OtherChain { found: Hash, expected: Hash },
+    /// The stored chain contradicts the trusted checkpoint that the operators signed.
+    #[error(
+        "the chain in this data directory contradicts the network file's trusted checkpoint ({0}); join again \
+         with a new data directory"
+    )]
+    CheckpointMismatch(#[from] CheckpointError),
+    /// The data directory of a registered node was wiped or replaced.
+    #[error(
+        "this data directory is new, but node {node} is registered with a different one (store {registered}): \
+         a node that lost its disk has no record of what it signed and must not rejoin under its old id; \
+         restore the old directory, or move its keys aside and join as a new node"
+    )]
+    Wiped { node: NodeId, registered: Hash },
+    #[error("database error")]
+    Store(#[from] StoreError),
+    /// The state cannot be read.
+    #[error("cannot read the ledger state")]
+    State(#[from] StateError),
+    /// The global Raft group cannot be started.
+    #[error("cannot start the validators' Raft group")]
+    Group(#[from] GroupError),
+    /// A network protocol (lane) already has a handler.
+    #[error("a network lane is already in use")]
+    Lane(#[from] AcceptError),
+    /// A ledger file cannot be read.
+    #[error("cannot read {path}")]
+    File {
+        path: PathBuf,
+        #[source]
+        source: std::io::Error,
+    },
+}
+
+/// The inputs for starting the ledger.
+pub struct LedgerParts<'a> {
+    /// The chain's genesis.
+    pub genesis: Genesis,
+    /// A trusted checkpoint: a block that the chain must contain.
+    pub checkpoint: Option<Checkpoint>,
+    /// The node's database.
+    pub kv: Arc<dyn KvStore>,
+    /// Cache sizes and the snapshot sync threshold.
+    pub settings: LedgerSettings,
+    /// The node's keys.
+    pub identity: &'a NodeIdentity,
+    /// The unique id of this node's data store.
+    pub store_id: Hash,
+    /// The node's data directory.
+    pub dir: PathBuf,
+    /// The path of the validator's sign log.
+    pub sign_log: PathBuf,
+    /// The network handle.
+    pub control: Control,
+    /// The shared roster, which the ledger keeps up to date.
+    pub roster: SharedRoster,
+    /// The metrics registry.
+    pub metrics: Metrics,
+    /// The free disk space monitor.
+    pub disk: DiskHandle,
+}
+
+/// An opened ledger whose background tasks have not started yet.
+pub struct LedgerService {
+    /// The handle for the rest of the node.
+    pub handle: LedgerHandle,
+    /// This node's id, if it is currently a validator.
+    pub validator: Option<NodeId>,
+    sync: Arc<SyncServer>,
+    requests: mpsc::Receiver<submission_queue::Request>,
+    epochs: Epochs,
+    sponsor: SecretKey,
+}
+
+/// Opens the stored ledger, or writes the genesis state. No task runs until [`LedgerService::run`] is called.
+///
+/// # Errors
+/// Returns a [`LedgerStartError`] if the store is unreadable or does not match this chain or node.
+pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> {
+    let LedgerParts {
+        genesis, kv, settings, identity, store_id, dir, sign_log, control, roster, metrics, disk, ..
+    } = parts;
+    let context = genesis.context();
+    let store = LedgerStore::with_records(kv, settings.records_bytes());
+    if store.roll_back_import()? {
+        tracing::warn!("rolled back an interrupted ledger import; starting from the genesis");
+    }
+    if query::is_initialized(&store)? {
+        let found = query::context(&store)?.genesis;
+        if found != context.genesis {
+            return Err(LedgerStartError::OtherChain { found, expected: context.genesis });
+        }
+        store.prepare()?;
+    } else {
+        store.replace_state(&genesis.initial_changes()?, None)?;
+    }
+    refuse_wiped(&store, identity, store_id)?;
+    parts.checkpoint.map_or(Ok(()), |checkpoint| check_against_checkpoint(&store, &checkpoint))?;
+    let tip = query::tip(&store)?;
+    let validators = query::validator_set(&store)?;
+    let key = identity.validator();
+    let validator = validators.0.iter().find(|one| one.key == key.public()).map(|one| one.node);
+    let (submissions, requests) = SubmissionQueue::new();
+    let handle = LedgerHandle::new(HandleParts {
+        genesis,
+        checkpoint: parts.checkpoint,
+        store,
+        roster: roster.clone(),
+        tip: FinalBlockTip { height: tip.height, time: tip.time, block: tip.block },
+        halt_path: halt_path(&dir),
+        evidence: EvidenceStore::open(&dir),
+        control: control.clone(),
+        metrics,
+        submissions,
+        disk,
+        supported_version: settings.supported_version(),
+    });
+    handle.refresh_roster();
+    let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);
+    let peers = Peers::new(roster, control.clone());
+    let (feeder, feed) = mpsc::channel(FEED_MAX);
+    let epochs = Epochs {
+        ledger: handle.clone(),
+        key,
+        account: account_of(identity),
+        sign_log,
+        snapshot_after_blocks: settings.snapshot_after_blocks,
+        peers,
+        control,
+        feeder,
+        feed,
+        votes: None,
+    };
+    Ok(LedgerService { handle, validator, sync, requests, epochs, sponsor: identity.account() })
+}
+
+/// Returns the id of the node's own account.
+pub fn account_of(identity: &NodeIdentity) -> mesh30k_ledger::types::AccountId {
+    mesh30k_ledger::key_policy::KeyPolicy::single(identity.account().public()).account()
+}
+
+fn refuse_wiped(store: &LedgerStore, identity: &NodeIdentity, store_id: Hash) -> Result<(), LedgerStartError> {
+    let Some(node) = query::node_of_account(store, &account_of(identity))? else { return Ok(()) };
+    match query::node(store, node)? {
+        Some(record) if record.store_id != store_id => {
+            Err(LedgerStartError::Wiped { node, registered: record.store_id })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks the stored chain against the trusted checkpoint. Missing blocks are skipped, because a node that started from
+/// a snapshot lacks the earlier ones.
+fn check_against_checkpoint(store: &LedgerStore, checkpoint: &Checkpoint) -> Result<(), LedgerStartError> {
+    for height in [checkpoint.height, query::tip(store)?.height] {
+        if let Some(stored) = store.block(height)? {
+            checkpoint.check_header(&stored.block.header)?;
+        }
+    }
+    if let Some(validators) = query::validators_of(store, checkpoint.epoch)? {
+        checkpoint.check_validators(checkpoint.epoch, &validators)?;
+    }
+    Ok(())
+}
+
+/// Opens the sign log. An inner `Err` means that the log cannot be trusted, so the validator must follow the chain
+/// without voting.
+///
+/// # Errors
+/// The outer result fails on a storage error.
+pub fn open_sign_log(
+    path: &std::path::Path,
+    store: &LedgerStore,
+    me: NodeId,
+    key: &SecretKey,
+    tip: &FinalTip,
+) -> Result<Result<SignLog, SignLogError>, StoreError> {
+    let expected = if store.has_signed()? {
+        let last = store.block(tip.height)?.map(|stored| stored.certificate);
+        let own = last.filter(|certificate| certificate.signatures.iter().any(|signature| signature.node == me));
+        SignLogExpectation::Existing { at_least: own.map(|certificate| VoteKey::of(&certificate.vote_of(me))) }
+    } else {
+        SignLogExpectation::Fresh { first_epoch: Epoch(0) }
+    };
+    let opened = SignLog::open(path, key.public(), expected);
+    match &opened {
+        Ok(_) => store.mark_signed()?,
+        Err(error) => {
+            tracing::error!(%error, path = %path.display(), "cannot use the sign log; this validator follows the chain without voting")
+        }
+    }
+    Ok(opened)
+}
+
+impl LedgerService {
+    /// Starts the background tasks, which run until the network shuts down. Returns the handler for gossiped blocks.
+    ///
+    /// # Errors
+    /// Fails if the global Raft group or a lane cannot be started.
+    pub async fn run(self, groups: Arc<ProcessGroups>) -> Result<Announcer, LedgerStartError> {
+        let Self { handle, sync, requests, epochs, sponsor: key, .. } = self;
+        let control = epochs.control.clone();
+        let sink = AnnouncementSink { ledger: handle.clone(), feeder: epochs.feeder.clone() };
+        spawn_restarted("sync", (sync, control.accept(lanes::SYNC)?), |(sync, inbox)| Box::pin(sync.run(inbox)));
+        spawn_critical("submission-queue", submission_queue::run(requests, handle.clone()));
+        spawn_critical("evidence", evidence::run_submitter(handle.clone(), key.clone()));
+        spawn_restarted("upgrades", (handle.clone(), key.clone()), |(ledger, key)| {
+            Box::pin(upgrade::watch(ledger, key))
+        });
+        let (sponsoring, asked) = SponsorQueue::new();
+        let sponsor = SponsorService::new(asked, handle.clone(), key);
+        spawn_restarted("sponsor", sponsor, |sponsor| Box::pin(sponsor.run()));
+        spawn_critical("transactions", submission::receive(control.accept(lanes::TX)?, handle.clone(), sponsoring));
+        spawn_critical("forwarding", submission::forward(handle.clone(), epochs.peers.clone(), control));
+        epochs.start(groups).await?;
+        Ok(Announcer::new(handle, sink))
+    }
+}

@@ -1,0 +1,154 @@
+//! Transaction propagation: forwards local transactions to the validators and receives those of peers.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_p2p::{Control, Inbox, PeerId};
+use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::{clock, lanes, shared_tick};
+
+use super::handle::{LedgerHandle, Origin, SubmitError};
+use super::peers::Peers;
+use super::sponsor::SponsorQueue;
+use super::wire::{BATCH_TRANSACTIONS_MAX, TxMessage};
+
+/// Interval between rebroadcast checks.
+const RESEND_EVERY: Duration = Duration::from_millis(500);
+/// Maximum message size in bytes, equal to the lane's limit.
+const MESSAGE_BYTES_MAX: usize = 1_024 * 1_024;
+/// Maximum size of the transactions in one batch, in bytes.
+const BATCH_BYTES: usize = 512 * 1_024;
+/// Maximum number of transactions waiting to be forwarded for the first time.
+const OUTBOX_MAX: usize = 20_000;
+/// Age at which a pending transaction is rebroadcast to all validators, in ms.
+const OVERDUE_MS: u64 = 1_000;
+
+/// Queue of locally submitted transactions that have not been forwarded yet. All of them are also in the mempool.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox(Mutex<VecDeque<SignedTransaction>>);
+
+impl Outbox {
+    /// Appends new transactions.
+    pub(crate) fn put(&self, fresh: Vec<SignedTransaction>) {
+        let mut waiting = self.lock();
+        waiting.extend(fresh);
+        // Drop the oldest transactions on overflow. They are still in the mempool and are rebroadcast from there.
+        let surplus = waiting.len().saturating_sub(OUTBOX_MAX);
+        waiting.drain(..surplus);
+    }
+
+    fn take(&self) -> VecDeque<SignedTransaction> {
+        std::mem::take(&mut self.lock())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<SignedTransaction>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Forwards each new local transaction once to the last known leader. Rebroadcasts overdue transactions to all
+/// validators until they are included.
+pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers, control: Control) {
+    let mut resend = shared_tick::interval(RESEND_EVERY);
+    let own = control.local_peer_id();
+    let mut last_leader = None;
+    loop {
+        let is_resend = tokio::select! {
+            () = ledger.outbox_filled() => false,
+            _ = resend.tick() => true,
+        };
+        let leader = ledger.likely_leader().and_then(|leader| peers.peer_of(leader));
+        let all_validators = || peers.validators().map(|(_, peer)| peer).collect();
+        let mut fresh = ledger.outbox().take();
+        if leader.is_some() && leader != last_leader {
+            // The new leader may lack transactions that were sent to the old leader, so send the whole mempool.
+            fresh = ledger.pool().iter().cloned().collect();
+            last_leader = leader;
+        }
+        // If this node is the leader, nothing needs to be sent.
+        send(&control, own, &leader.map_or_else(all_validators, |leader| vec![leader]), fresh);
+        if is_resend {
+            let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));
+            let overdue = ledger.pool().overdue(since, BATCH_TRANSACTIONS_MAX);
+            send(&control, own, &all_validators(), overdue.into());
+        }
+    }
+}
+
+pub(super) fn send(control: &Control, own: PeerId, to: &[PeerId], mut waiting: VecDeque<SignedTransaction>) {
+    let others: Vec<PeerId> = to.iter().copied().filter(|peer| *peer != own).collect();
+    while !others.is_empty() && !waiting.is_empty() {
+        let body = Bytes::from(encode(&TxMessage::Submit(next_batch(&mut waiting))));
+        for peer in &others {
+            // If the message is lost, the transactions are rebroadcast later.
+            let _ = control.notify(*peer, lanes::TX, body.clone());
+        }
+    }
+}
+
+/// Removes as many transactions as fit in one message, and at least one.
+fn next_batch(waiting: &mut VecDeque<SignedTransaction>) -> Vec<SignedTransaction> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while batch.len() < BATCH_TRANSACTIONS_MAX
+        && let Some(next) = waiting.front()
+    {
+        bytes += encode(next).len();
+        if bytes > BATCH_BYTES && !batch.is_empty() {
+            break;
+        }
+        batch.extend(waiting.pop_front());
+    }
+    batch
+}
+
+const fn rule_of(message: &TxMessage) -> &'static Rule {
+    match message {
+        TxMessage::Submit(_) => &access::TX_SUBMIT,
+        TxMessage::Sponsor(_) => &access::TX_SPONSOR,
+    }
+}
+
+/// Handles the transaction lane: accepts transactions from peers and queues sponsorship requests.
+pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: SponsorQueue) {
+    while let Some(inbound) = inbox.recv().await {
+        let Ok(message) = decode::<TxMessage>(&inbound.body, MESSAGE_BYTES_MAX) else {
+            tracing::debug!(peer = %inbound.peer, "dropping malformed transaction message");
+            inbound.blame();
+            continue;
+        };
+        let pass = match inbound.admit(&rule_of(&message).quota) {
+            Ok(pass) => pass,
+            Err(over) => {
+                if let Some(reply) = inbound.reply {
+                    reply.refuse(&over.to_string());
+                }
+                continue;
+            }
+        };
+        match message {
+            TxMessage::Submit(batch) if batch.len() > BATCH_TRANSACTIONS_MAX => inbound.blame(),
+            TxMessage::Submit(batch) => {
+                let answers = tokio::task::block_in_place(|| ledger.submit_all(batch, Origin::Peer));
+                if answers.iter().any(|answer| matches!(answer, Err(SubmitError::Unverified))) {
+                    tracing::warn!(peer = %inbound.peer, "peer forwarded a transaction with an invalid signature");
+                    inbound.blame();
+                }
+                for answer in answers {
+                    if let Err(error) = answer {
+                        ledger.metrics().transactions_refused.inc();
+                        tracing::debug!(%error, peer = %inbound.peer, "rejected a forwarded transaction");
+                    }
+                }
+            }
+            TxMessage::Sponsor(request) => {
+                let Some(reply) = inbound.reply else { continue };
+                sponsoring.ask(inbound.peer, request, reply, pass);
+            }
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Sync server: serves blocks, votes and certified snapshots to peers.
+
+use std::sync::Arc;
+
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::types::{Epoch, Height, Round};
+use mesh30k_p2p::Inbox;
+use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::supervise;
+use tokio::sync::Semaphore;
+
+use super::driver::votes_answer;
+use super::handle::LedgerHandle;
+use super::snapshot_server::{PendingRequest, SnapshotServer};
+use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
+
+/// Maximum number of read-heavy requests served concurrently. Further requests are queued, up to a few per peer.
+const READ_AT_ONCE: usize = 4;
+
+/// Handles requests on the sync lane.
+pub(crate) struct SyncServer {
+    ledger: LedgerHandle,
+    snapshots: Arc<SnapshotServer>,
+}
+
+/// A storage error while serving a request.
+#[derive(Debug, thiserror::Error)]
+#[error("ledger storage failed: {0}")]
+pub(crate) struct SyncError(String);
+
+const fn rule_of(request: &SyncRequest) -> &'static Rule {
+    match request {
+        SyncRequest::Tip => &access::SYNC_TIP,
+        SyncRequest::Blocks { .. } => &access::SYNC_BLOCKS,
+        SyncRequest::Votes { .. } => &access::SYNC_VOTES,
+        SyncRequest::Manifest => &access::SYNC_MANIFEST,
+        SyncRequest::Chunk { .. } | SyncRequest::ManifestFrom { .. } => &access::SYNC_CHUNK,
+        SyncRequest::ValidatorSetProof { .. } => &access::SYNC_VALIDATORS,
+    }
+}
+
+impl SyncServer {
+    pub(crate) fn new(ledger: LedgerHandle, snapshot_after_blocks: u64) -> Arc<Self> {
+        Arc::new(Self { snapshots: SnapshotServer::new(ledger.clone(), snapshot_after_blocks), ledger })
+    }
+
+    /// Serves requests until the network shuts down.
+    pub(crate) async fn run(self: &Arc<Self>, inbox: &mut Inbox) {
+        let places = Arc::new(Semaphore::new(READ_AT_ONCE));
+        while let Some(mut inbound) = inbox.recv().await {
+            let Some(reply) = inbound.reply.take() else { continue };
+            let Ok(request) = decode::<SyncRequest>(&inbound.body, inbound.body.len()) else {
+                inbound.blame();
+                reply.refuse("malformed sync request");
+                continue;
+            };
+            match inbound.admit(&rule_of(&request).quota) {
+                Ok(pass) => self.begin(request, PendingRequest { reply, pass }, &places),
+                Err(over) => reply.refuse(&over.to_string()),
+            }
+        }
+    }
+
+    fn begin(self: &Arc<Self>, request: SyncRequest, asked: PendingRequest, places: &Arc<Semaphore>) {
+        let (server, places) = (Arc::clone(self), Arc::clone(places));
+        match request {
+            SyncRequest::Tip => {
+                let tip = self.ledger.chain_status().tip;
+                asked.answer(&SyncAnswer::Tip { height: tip.height, block: tip.block });
+            }
+            // Even a short disk read must not run on the threads that handle votes.
+            SyncRequest::Votes { .. } => {
+                supervise::spawn_blocking("sync-answer", move || server.answer(&request, asked));
+            }
+            _ => {
+                supervise::spawn("sync-request", async move {
+                    let Ok(place) = places.acquire_owned().await else { return };
+                    let answer = move || {
+                        server.answer(&request, asked);
+                        drop(place);
+                    };
+                    supervise::spawn_blocking("sync-answer", answer);
+                });
+            }
+        }
+    }
+
+    fn answer(&self, request: &SyncRequest, asked: PendingRequest) {
+        let read = match request {
+            SyncRequest::Manifest => match self.place() {
+                Ok(place) => return self.snapshots.manifest(place, asked),
+                Err(error) => Err(error),
+            },
+            SyncRequest::Chunk { height, index } => {
+                return self.snapshots.chunk(*height, usize::try_from(*index).unwrap_or(usize::MAX), asked);
+            }
+            SyncRequest::ManifestFrom { height, offset } => {
+                Ok(self.snapshots.manifest_from(*height, usize::try_from(*offset).unwrap_or(usize::MAX)))
+            }
+            other => self.read(other),
+        };
+        match read {
+            Ok(answer) => asked.answer(&answer),
+            Err(error) => {
+                tracing::warn!(%error, ?request, "cannot answer a sync request");
+                asked.reply.refuse("storage error on the serving node");
+            }
+        }
+    }
+
+    fn read(&self, request: &SyncRequest) -> Result<SyncAnswer, SyncError> {
+        Ok(match request {
+            SyncRequest::Blocks { from, to } => SyncAnswer::Blocks(self.blocks(*from, *to)?),
+            SyncRequest::Votes { height } => {
+                let known = self.ledger.validator().and_then(|side| votes_answer(&side.shared, *height));
+                match known {
+                    Some(answer) => answer,
+                    None => self
+                        .stored(*height)?
+                        .map_or(SyncAnswer::Nothing, |stored| SyncAnswer::Certificate(stored.certificate)),
+                }
+            }
+            SyncRequest::ValidatorSetProof { epoch, round } => {
+                let known = self.ledger.validator_set_proof((*epoch, *round));
+                let known = known.map_err(|error| SyncError(error.to_string()))?;
+                known.map_or(SyncAnswer::Nothing, |proof| SyncAnswer::ValidatorSetProof(Box::new(proof)))
+            }
+            // Handled in `begin` and `answer`.
+            SyncRequest::Tip | SyncRequest::Manifest | SyncRequest::ManifestFrom { .. } | SyncRequest::Chunk { .. } => {
+                SyncAnswer::Nothing
+            }
+        })
+    }
+
+    /// Returns the epoch and round of the last final block.
+    fn place(&self) -> Result<Option<(Epoch, Round)>, SyncError> {
+        let stored = self.stored(self.ledger.chain_status().tip.height)?;
+        Ok(stored.map(|stored| stored.block.header).map(|header| (header.epoch, header.round)))
+    }
+
+    fn stored(&self, height: Height) -> Result<Option<mesh30k_chain_core::StoredBlock>, SyncError> {
+        self.ledger.store().block(height).map_err(|error| SyncError(error.to_string()))
+    }
+
+    fn blocks(
+        &self,
+        from: Height,
+        to: Height,
+    ) -> Result<Vec<(mesh30k_ledger::block::Block, mesh30k_ledger::finality::Certificate)>, SyncError> {
+        let last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
+        let (mut blocks, mut bytes) = (Vec::new(), 0);
+        for height in from.0..=last {
+            let Some(stored) = self.stored(Height(height))? else { break };
+            bytes += encode(&stored.block).len();
+            if bytes > ANSWER_BYTES_MAX / 2 && !blocks.is_empty() {
+                break;
+            }
+            blocks.push((stored.block, stored.certificate));
+        }
+        Ok(blocks)
+    }
+}

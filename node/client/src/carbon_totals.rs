@@ -1,0 +1,127 @@
+//! Carbon accounting totals over a whole chain.
+
+use std::collections::BTreeMap;
+
+use mesh30k_api::carbon::CarbonPage;
+use mesh30k_ledger::genesis::GenesisPools;
+use mesh30k_ledger::query::{CarbonReport, FundCheck, IntensityPoint, UseRow};
+use mesh30k_ledger::records::Totals;
+use mesh30k_ledger::types::{AccountId, Height, TimeMs};
+use serde::{Deserialize, Serialize};
+
+use crate::{ApiClient, ClientError};
+
+/// Usage and payment totals since genesis, together with the fund balances.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CarbonTotals {
+    /// Height of the last block included.
+    pub height: Height,
+    /// Block time of that block.
+    pub time: TimeMs,
+    /// Number of blocks that were unavailable. The funds can be reconciled only if this is zero.
+    pub missing_blocks: u64,
+    /// Usage and payment rows.
+    pub uses: Vec<UseRow>,
+    /// Carbon intensities set by oracles.
+    pub intensities: Vec<IntensityPoint>,
+    /// Balances of the treasury, the access fund and the carbon pool at genesis.
+    pub opening: GenesisPools,
+    /// Breakdown of the FTNS supply.
+    pub totals: Totals,
+    /// Display names of accounts, where known.
+    #[serde(default)]
+    pub names: BTreeMap<AccountId, String>,
+}
+
+impl CarbonTotals {
+    /// Fetches and sums all pages of a node's carbon report. Continues until it has caught up with the node's last
+    /// final block.
+    ///
+    /// # Errors
+    /// Fails if a request to the node fails.
+    pub fn fetch(client: &ApiClient) -> Result<Self, ClientError> {
+        let (mut sums, mut next, mut missing_blocks) = (CarbonReport::default(), Height(1), 0);
+        loop {
+            let page: CarbonPage = client.get(&format!("/v1/carbon/report?from={next}"))?;
+            page.uses.iter().for_each(|row| sums.add_row(row));
+            page.intensities.iter().for_each(|point| sums.add_point(*point));
+            missing_blocks += page.missing_blocks;
+            // Also stop if the cursor does not advance, to avoid an infinite loop.
+            if page.next > page.tip || page.next <= next {
+                return Ok(Self::of(&sums, page.tip, page.time, missing_blocks, page.opening, page.totals));
+            }
+            next = page.next;
+        }
+    }
+
+    /// Builds the totals from an aggregated report.
+    #[must_use]
+    pub fn of(
+        sums: &CarbonReport,
+        height: Height,
+        time: TimeMs,
+        missing_blocks: u64,
+        opening: GenesisPools,
+        totals: Totals,
+    ) -> Self {
+        let (uses, intensities) = (sums.rows().collect(), sums.points().collect());
+        Self { height, time, missing_blocks, uses, intensities, opening, totals, names: BTreeMap::new() }
+    }
+
+    /// Returns the rows as a [`CarbonReport`], which supports grouping.
+    #[must_use]
+    pub fn report(&self) -> CarbonReport {
+        let mut sums = CarbonReport::default();
+        self.uses.iter().for_each(|row| sums.add_row(row));
+        self.intensities.iter().for_each(|point| sums.add_point(*point));
+        sums
+    }
+
+    /// Reconciles the carbon pool and the access fund, and returns the results in that order.
+    #[must_use]
+    pub fn funds(&self) -> (FundCheck, FundCheck) {
+        self.report().funds(&self.opening, &self.totals)
+    }
+
+    /// Returns a message for each failed reconciliation check. The list is empty if everything balances.
+    #[must_use]
+    pub fn failures(&self) -> Vec<String> {
+        let (pool, access) = self.funds();
+        let mut failures = Vec::new();
+        if self.missing_blocks > 0 {
+            failures.push(format!(
+                "this node is missing {} blocks, so the funds cannot be reconciled",
+                self.missing_blocks
+            ));
+        }
+        for (name, fund) in [("carbon pool", pool), ("access fund", access)] {
+            if !fund.balances() {
+                let FundCheck { opening_uftns, in_uftns, out_uftns, held_uftns } = fund;
+                failures.push(format!(
+                    "the {name} holds {held_uftns} uFTNS, but should hold {opening_uftns} + {in_uftns} - {out_uftns}"
+                ));
+            }
+        }
+        if !self.report().total().balances() {
+            failures.push(
+                "requester payments do not equal base price + carbon charge + premium - access discount - \
+                 green discount"
+                    .to_owned(),
+            );
+        }
+        if !self.totals.is_conserved() {
+            failures.push("the ledger's supply does not equal the amount minted minus the amount burned".to_owned());
+        }
+        failures
+    }
+
+    /// Returns the account's display name, or its abbreviated id if it has none.
+    #[must_use]
+    pub fn name(&self, account: &AccountId) -> String {
+        self.names.get(account).cloned().unwrap_or_else(|| {
+            let text = account.to_string();
+            let tail = text.len().saturating_sub(5);
+            format!("{}\u{2026}{}", text.get(..10).unwrap_or_default(), text.get(tail..).unwrap_or_default())
+        })
+    }
+}

@@ -1,0 +1,269 @@
+//! Blocking HTTP client for a node's local API.
+//!
+//! - [`ApiClient`] sends individual requests. The `mesh30k-api` crate defines the request and response types.
+//! - [`wallet`], [`events`] and [`tasks`] implement workflows that take several requests. They sign locally, so secret
+//!   keys never reach the node.
+//!
+//! # Example
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use mesh30k_client::{ApiClient, ClientError};
+//!
+//! let client = ApiClient::with_timeout("http://127.0.0.1:7400", Duration::from_secs(2));
+//! match client.status() {
+//!     Ok(status) => println!("chain {} is at block {}", status.chain, status.final_height),
+//!     Err(ClientError::Unreachable { url, .. }) => println!("no node is running at {url}"),
+//!     Err(error) => eprintln!("request failed: {error}"),
+//! }
+//! ```
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+pub mod carbon_totals;
+mod clock;
+pub mod councils;
+pub mod events;
+mod live;
+pub mod operations;
+mod paths;
+mod purchases;
+pub mod tasks;
+pub mod wallet;
+
+use std::net::IpAddr;
+use std::panic::resume_unwind;
+use std::thread;
+use std::time::Duration;
+
+use mesh30k_api::problem::{Problem, UNAUTHORIZED};
+use mesh30k_api::tokens::{OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use ureq::config::ConfigBuilder;
+use ureq::typestate::AgentScope;
+
+/// Default request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum response size. Large enough for a page of agents or a task's output.
+const BODY_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// Error returned when a request to a node fails.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The connection could not be established or was lost.
+    #[error(
+        "cannot reach a node at {url} ({reason}); start one with `mesh30k testnet up`, or select another with --api"
+    )]
+    Unreachable { url: String, reason: String },
+    /// The node returned an error response.
+    #[error("{}", .0.detail)]
+    Refused(Problem),
+    /// The response could not be parsed by this client version.
+    #[error("unexpected response from the node at {url} for {path}: {reason}")]
+    Unexpected { url: String, path: String, reason: String },
+}
+
+/// Disables the proxy in `config` if `address` is a loopback address, regardless of proxy environment variables.
+#[must_use]
+pub fn bypass_proxy_if_local(address: &str, config: ConfigBuilder<AgentScope>) -> ConfigBuilder<AgentScope> {
+    let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let authority = authority.split(['/', '?']).next().unwrap_or_default();
+    let host = match authority.strip_prefix('[') {
+        Some(v6) => v6.split(']').next(),
+        None => authority.split(':').next(),
+    };
+    let is_local = host.is_some_and(|host| {
+        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|host: IpAddr| host.is_loopback())
+    });
+    if is_local { config.proxy(None) } else { config }
+}
+
+type Answer = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
+
+/// The result of a liveness probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Liveness {
+    /// The node answered.
+    Up,
+    /// The connection failed. Requests to this node fail at once.
+    Down,
+    /// The probe timed out, for example because the process is suspended. Requests to this node would hang.
+    Unresponsive,
+}
+
+/// Runs `request` for all `nodes` in parallel, so that their timeouts do not add up. Results are in the order of `nodes`.
+pub fn in_parallel<N: Sync, T: Send>(nodes: &[N], request: impl Fn(&N) -> T + Sync) -> Vec<T> {
+    let request = &request;
+    thread::scope(|scope| {
+        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(move || request(node))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
+    })
+}
+
+/// A blocking client for one node's HTTP API.
+#[derive(Clone, Debug)]
+pub struct ApiClient {
+    base: String,
+    agent: ureq::Agent,
+    token: Option<String>,
+}
+
+impl ApiClient {
+    /// Creates a client for the node at `base`, such as `http://127.0.0.1:7400`. Does not connect yet.
+    #[must_use]
+    pub fn new(base: &str) -> Self {
+        Self::with_timeout(base, REQUEST_TIMEOUT)
+    }
+
+    /// Like [`Self::new`], but with a custom request timeout.
+    #[must_use]
+    pub fn with_timeout(base: &str, timeout: Duration) -> Self {
+        let base = base.trim_end_matches('/');
+        let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
+        let config = bypass_proxy_if_local(&base, ureq::Agent::config_builder()).timeout_global(Some(timeout));
+        Self { agent: config.http_status_as_error(false).build().into(), base, token: None }
+    }
+
+    /// Returns a client that sends `token` as a bearer token with every request.
+    #[must_use]
+    pub fn with_token(self, token: &str) -> Self {
+        Self { token: Some(token.to_owned()), ..self }
+    }
+
+    /// Returns a client that authenticates with the owner token, read from the node's data directory.
+    ///
+    /// # Errors
+    /// Fails if the request fails, or if the token file is unreadable or belongs to another node.
+    pub fn as_owner(&self) -> Result<Self, ClientError> {
+        let path = self.get::<OwnerAnswer>("/v1/owner")?.directory.join(OWNER_TOKEN_FILE);
+        let owner = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<OwnerToken>(&bytes)?));
+        let path = path.display();
+        let detail = match owner {
+            Ok(owner) if owner.is_for(&self.base) => return Ok(self.clone().with_token(&owner.token)),
+            Ok(owner) => format!(
+                "{path} belongs to the node at {}, not to {}; connect to that address directly, without a tunnel",
+                owner.api, self.base
+            ),
+            Err(error) => {
+                format!("cannot read {path} ({error}); run this on the node's machine, as the user that runs the node")
+            }
+        };
+        let (kind, title) = (UNAUTHORIZED.to_owned(), "Unauthorized".to_owned());
+        Err(ClientError::Refused(Problem { kind, title, status: 401, detail }))
+    }
+
+    /// Returns the node's base URL.
+    #[must_use]
+    pub fn base(&self) -> &str {
+        &self.base
+    }
+
+    /// Checks that the node answers an HTTP request within `timeout`. A TCP check is not enough: the kernel accepts
+    /// connections even for a suspended process.
+    #[must_use]
+    pub fn probe(&self, timeout: Duration) -> Liveness {
+        let request = self.agent.get(format!("{}/healthz", self.base));
+        match request.config().timeout_global(Some(timeout)).build().call() {
+            Ok(_) => Liveness::Up,
+            Err(ureq::Error::Timeout(_)) => Liveness::Unresponsive,
+            Err(_) => Liveness::Down,
+        }
+    }
+
+    /// Sends a GET request to `path` and decodes the JSON response.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Refused`] for an error response, and another [`ClientError`] if there is no valid
+    /// response.
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        let answer = self.authorized(self.agent.get(format!("{}{path}", self.base))).call();
+        self.read(path, answer)
+    }
+
+    /// Sends `body` as JSON in a POST request to `path` and decodes the JSON response.
+    ///
+    /// # Errors
+    /// Same as [`Self::get`].
+    pub fn post<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, ClientError> {
+        let answer = self.authorized(self.agent.post(format!("{}{path}", self.base))).send_json(body);
+        self.read(path, answer)
+    }
+
+    /// Sends a GET request to `path`, such as `/metrics`, and returns the response as text.
+    ///
+    /// # Errors
+    /// Same as [`Self::get`].
+    pub fn text(&self, path: &str) -> Result<String, ClientError> {
+        let bytes = self.bytes(path, self.agent.get(format!("{}{path}", self.base)).call())?;
+        String::from_utf8(bytes).map_err(|error| self.unexpected(path, &error.to_string()))
+    }
+
+    fn authorized<B>(&self, request: ureq::RequestBuilder<B>) -> ureq::RequestBuilder<B> {
+        match &self.token {
+            Some(token) => request.header("authorization", format!("Bearer {token}")),
+            None => request,
+        }
+    }
+
+    fn read<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, ClientError> {
+        let bytes = self.bytes(path, answer)?;
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(path, &error.to_string()))
+    }
+
+    /// Returns the body of a successful response, or converts the failure to a `ClientError`.
+    fn bytes(&self, path: &str, answer: Answer) -> Result<Vec<u8>, ClientError> {
+        let mut answer =
+            answer.map_err(|error| ClientError::Unreachable { url: self.base.clone(), reason: error.to_string() })?;
+        let status = answer.status();
+        let bytes = answer
+            .body_mut()
+            .with_config()
+            .limit(BODY_BYTES_MAX)
+            .read_to_vec()
+            .map_err(|error| ClientError::Unreachable { url: self.base.clone(), reason: error.to_string() })?;
+        if status.is_success() {
+            return Ok(bytes);
+        }
+        match serde_json::from_slice::<Problem>(&bytes) {
+            Ok(problem) => Err(ClientError::Refused(problem)),
+            Err(_) => Err(self.unexpected(path, &format!("HTTP status {status}"))),
+        }
+    }
+
+    fn unexpected(&self, path: &str, reason: &str) -> ClientError {
+        ClientError::Unexpected { url: self.base.clone(), path: path.to_owned(), reason: reason.to_owned() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probe_tells_a_suspended_node_from_a_closed_port() {
+        let suspended = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let probe = |address: &str| ApiClient::new(address).probe(Duration::from_millis(200));
+        assert_eq!(probe(&suspended.local_addr().unwrap().to_string()), Liveness::Unresponsive);
+        assert_eq!(probe("127.0.0.1:1"), Liveness::Down);
+    }
+
+    #[test]
+    fn proxy_is_bypassed_for_loopback_addresses() {
+        let is_direct = |address: &str| {
+            let proxy = ureq::Proxy::new("http://127.0.0.1:3128").unwrap();
+            let config = ureq::Agent::config_builder().proxy(Some(proxy));
+            bypass_proxy_if_local(address, config).build().proxy().is_none()
+        };
+        for local in
+            ["http://127.0.0.1:7400", "http://LocalHost:7400/x", "http://127.9.9.9", "http://[::1]:7400", "localhost?x"]
+        {
+            assert!(is_direct(local), "{local}");
+        }
+        for other in
+            ["http://192.0.2.1:7400", "http://localhost.example", "http://[2001:db8::1]:1", "http://127.0.0.1.example/"]
+        {
+            assert!(!is_direct(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Searches the mesh's agent registry.
+
+use mesh30k_api::mesh::FoundRow;
+use mesh30k_ledger::types::{AgentClass, Region, SectorId};
+
+use crate::{ApiClient, ClientError};
+
+/// Filters and sort key of an agent search.
+#[derive(Clone, Debug, Default)]
+pub struct FindRequest {
+    /// Names of the required capabilities. An agent must have all of them.
+    pub capabilities: Vec<String>,
+    /// Maximum number of results. `None` uses the node's default.
+    pub n: Option<usize>,
+    /// Maximum impedance score.
+    pub max_score: Option<u16>,
+    pub class: Option<AgentClass>,
+    /// Region of the agent's host.
+    pub region: Option<Region>,
+    pub sector: Option<SectorId>,
+    /// An agent state such as `offline`, or `any`. Defaults to `active`.
+    pub state: Option<String>,
+    /// Selects only agents whose energy source is not the grid.
+    pub green: bool,
+    /// Sort key: `score`, `impedance`, `price`, `reliability` or `drift`.
+    pub sort: Option<String>,
+}
+
+/// Returns the matching agents, best first.
+///
+/// # Errors
+/// Fails if the request fails or a filter value is invalid.
+pub fn find(client: &ApiClient, order: &FindRequest) -> Result<Vec<FoundRow>, ClientError> {
+    client.get(&order.path())
+}
+
+impl FindRequest {
+    fn path(&self) -> String {
+        let text = |name: &str, value: Option<String>| value.map(|value| format!("{name}={}", plain(&value)));
+        let all = (!self.capabilities.is_empty()).then(|| self.capabilities.join(","));
+        let fields = [
+            text("capability", all),
+            text("n", self.n.map(|n| n.to_string())),
+            text("max_score", self.max_score.map(|score| score.to_string())),
+            text("class", self.class.map(|class| class.to_string())),
+            text("region", self.region.map(|region| region.to_string())),
+            text("sector", self.sector.map(|sector| sector.0.to_string())),
+            text("state", self.state.clone()),
+            text("green", self.green.then(|| "true".to_owned())),
+            text("sort", self.sort.clone()),
+        ];
+        let fields: Vec<String> = fields.into_iter().flatten().collect();
+        format!("/v1/mesh/find?{}", fields.join("&"))
+    }
+}
+
+/// Sanitises a filter value by replacing invalid characters with `_`. The URL stays well-formed, and the node reports
+/// the invalid value.
+fn plain(word: &str) -> String {
+    word.replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != ',', "_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_contains_only_given_filters() {
+        assert_eq!(FindRequest::default().path(), "/v1/mesh/find?");
+        let capabilities = vec!["compute".to_owned(), "in&fer".to_owned()];
+        let order =
+            FindRequest { capabilities, n: Some(3), sector: Some(SectorId(4)), green: true, ..Default::default() };
+        assert_eq!(order.path(), "/v1/mesh/find?capability=compute,in_fer&n=3&sector=4&green=true");
+    }
+}

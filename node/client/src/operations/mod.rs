@@ -1,0 +1,49 @@
+//! Operations built on events: gathers, multi-step cascades, pipelines and delegation.
+//!
+//! The sans-IO state machines in the `mesh30k-arrival-core` crate make the decisions. This module signs and starts the
+//! events and waits for their reports.
+
+mod cascade;
+mod delegate;
+mod find;
+mod gather;
+mod pipeline;
+
+pub use cascade::{CascadeResult, StepRow, cascade};
+pub use delegate::delegate;
+pub use find::{FindRequest, find};
+pub use gather::{GatherSpec, gather};
+pub use pipeline::{PipelineResult, StageRow, StageSpec, pipeline};
+
+use mesh30k_api::problem::NO_AGENTS_MATCH;
+use mesh30k_arrival_core::event::PipelineError;
+
+use crate::ClientError;
+use crate::events::EventsError;
+use crate::tasks::TaskError;
+
+/// Error returned by an operation.
+#[derive(Debug, thiserror::Error)]
+pub enum OperationError {
+    #[error(transparent)]
+    Event(#[from] EventsError),
+    /// A request to the node failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// A task of the operation failed.
+    #[error(transparent)]
+    Work(#[from] TaskError),
+    /// No agent matches the delegation filters.
+    #[error(
+        "no agent that can run tasks matches the filters; see `mesh30k mesh find --capability compute --state any`"
+    )]
+    NoMatchingAgent,
+    /// The pipeline definition is invalid.
+    #[error(transparent)]
+    Pipeline(#[from] PipelineError),
+}
+
+/// Returns true if the node refused the event because no agent matches.
+fn is_no_match(error: &EventsError) -> bool {
+    matches!(error, EventsError::Client(ClientError::Refused(problem)) if problem.kind == NO_AGENTS_MATCH)
+}

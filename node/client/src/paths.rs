@@ -1,0 +1,216 @@
+//! Typed methods for routes with a fixed response. For routes that take filters or pagination, use [`ApiClient::get`].
+
+use mesh30k_api::accounts::{AccountRow, KeysAnswer, ReputationAnswer};
+use mesh30k_api::auctions::AuctionAnswer;
+use mesh30k_api::blocks::BlockRow;
+use mesh30k_api::carbon::{CreditsAnswer, DeclarationsAnswer, EmergencyRow, SavingsAnswer, WorkerAnswer};
+use mesh30k_api::claims::ClaimsAnswer;
+use mesh30k_api::contributions::ContributionRow;
+use mesh30k_api::escrows::EscrowAnswer;
+use mesh30k_api::event_log::Change;
+use mesh30k_api::events::EventReport;
+use mesh30k_api::health::HealthReport;
+use mesh30k_api::listings::ListingRow;
+use mesh30k_api::mesh::MeshTree;
+use mesh30k_api::nodes::NodeRow;
+use mesh30k_api::orders::OrderAnswer;
+use mesh30k_api::parameters::ParameterRow;
+use mesh30k_api::proposals::ProposalRow;
+use mesh30k_api::quotas::{QuotaOfferRow, QuotaRow};
+use mesh30k_api::roles::RoleHolderRow;
+use mesh30k_api::status::Status;
+use mesh30k_api::tasks::{ReceiptRow, TaskRow};
+use mesh30k_api::transactions::{HexBody, TransactionRow};
+use mesh30k_api::validators::ValidatorsAnswer;
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_ledger::features::content::ContentRecord;
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::receipt::Receipt;
+use mesh30k_ledger::types::{AccountId, EscrowId, Hash, Height, NodeId, ProposalId, TxId};
+
+use crate::{ApiClient, ClientError};
+
+impl ApiClient {
+    /// `GET /v1/status`.
+    pub fn status(&self) -> Result<Status, ClientError> {
+        self.get("/v1/status")
+    }
+
+    /// `GET /v1/health`.
+    pub fn health(&self) -> Result<HealthReport, ClientError> {
+        self.get("/v1/health")
+    }
+
+    /// `POST /v1/breakers`.
+    pub fn send_breaker_command(&self, order: &HexBody) -> Result<HealthReport, ClientError> {
+        self.post("/v1/breakers", order)
+    }
+
+    /// `GET /v1/event-log`.
+    pub fn event_log(&self) -> Result<Vec<Change>, ClientError> {
+        self.get("/v1/event-log")
+    }
+
+    /// `GET /v1/mesh/tree`.
+    pub fn mesh_tree(&self) -> Result<MeshTree, ClientError> {
+        self.get("/v1/mesh/tree")
+    }
+
+    /// Fetches all pages of `GET /v1/mesh/nodes`.
+    pub fn nodes(&self) -> Result<Vec<NodeRow>, ClientError> {
+        let mut nodes: Vec<NodeRow> = Vec::new();
+        loop {
+            let from = nodes.last().map_or(0, |row| row.node.0.saturating_add(1));
+            let page: Vec<NodeRow> = self.get(&format!("/v1/mesh/nodes?from={from}"))?;
+            if page.last().is_none_or(|row| row.node.0 < from) {
+                return Ok(nodes);
+            }
+            nodes.extend(page);
+        }
+    }
+
+    /// `GET /v1/genesis`.
+    pub fn genesis(&self) -> Result<Genesis, ClientError> {
+        self.get("/v1/genesis")
+    }
+
+    /// `GET /v1/transactions/{id}`.
+    pub fn transaction(&self, id: &TxId) -> Result<TransactionRow, ClientError> {
+        self.get(&format!("/v1/transactions/{id}"))
+    }
+
+    /// `GET /v1/receipts/{id}`.
+    pub fn receipt(&self, id: &TxId) -> Result<Receipt, ClientError> {
+        self.get(&format!("/v1/receipts/{id}"))
+    }
+
+    /// `GET /v1/blocks/{height}`.
+    pub fn block(&self, height: Height) -> Result<BlockRow, ClientError> {
+        self.get(&format!("/v1/blocks/{height}"))
+    }
+
+    /// `GET /v1/accounts/{account}`.
+    pub fn account(&self, account: &AccountId) -> Result<AccountRow, ClientError> {
+        self.get(&format!("/v1/accounts/{account}"))
+    }
+
+    /// `GET /v1/accounts/{account}/keys`.
+    pub fn account_keys(&self, account: &AccountId) -> Result<KeysAnswer, ClientError> {
+        self.get(&format!("/v1/accounts/{account}/keys"))
+    }
+
+    /// `GET /v1/accounts/{account}/reputation`.
+    pub fn account_reputation(&self, account: &AccountId) -> Result<ReputationAnswer, ClientError> {
+        self.get(&format!("/v1/accounts/{account}/reputation"))
+    }
+
+    /// `GET /v1/proposals`.
+    pub fn proposals(&self) -> Result<Vec<ProposalRow>, ClientError> {
+        self.get("/v1/proposals")
+    }
+
+    /// `GET /v1/proposals/{id}`.
+    pub fn proposal(&self, id: ProposalId) -> Result<ProposalRow, ClientError> {
+        self.get(&format!("/v1/proposals/{id}"))
+    }
+
+    /// `GET /v1/parameters`.
+    pub fn parameters(&self) -> Result<Vec<ParameterRow>, ClientError> {
+        self.get("/v1/parameters")
+    }
+
+    /// `GET /v1/roles`.
+    pub fn roles(&self) -> Result<Vec<RoleHolderRow>, ClientError> {
+        self.get("/v1/roles")
+    }
+
+    /// `GET /v1/validators`.
+    pub fn validators(&self) -> Result<ValidatorsAnswer, ClientError> {
+        self.get("/v1/validators")
+    }
+
+    /// `GET /v1/carbon/credits`.
+    pub fn credits(&self) -> Result<CreditsAnswer, ClientError> {
+        self.get("/v1/carbon/credits")
+    }
+
+    /// `GET /v1/carbon/declarations/{account}`.
+    pub fn declarations(&self, account: &AccountId) -> Result<DeclarationsAnswer, ClientError> {
+        self.get(&format!("/v1/carbon/declarations/{account}"))
+    }
+
+    /// `GET /v1/carbon/emergencies`.
+    pub fn emergencies(&self) -> Result<Vec<EmergencyRow>, ClientError> {
+        self.get("/v1/carbon/emergencies")
+    }
+
+    /// `GET /v1/carbon/workers/{node}`.
+    pub fn worker(&self, node: NodeId) -> Result<WorkerAnswer, ClientError> {
+        self.get(&format!("/v1/carbon/workers/{node}"))
+    }
+
+    /// `GET /v1/carbon/savings`.
+    pub fn savings(&self) -> Result<SavingsAnswer, ClientError> {
+        self.get("/v1/carbon/savings")
+    }
+
+    /// `GET /v1/listings/{id}`.
+    pub fn listing(&self, id: &Hash) -> Result<ListingRow, ClientError> {
+        self.get(&format!("/v1/listings/{id}"))
+    }
+
+    /// `GET /v1/orders/{escrow}`.
+    pub fn order(&self, escrow: &EscrowId) -> Result<OrderAnswer, ClientError> {
+        self.get(&format!("/v1/orders/{escrow}"))
+    }
+
+    /// `GET /v1/contents/{id}`.
+    pub fn content(&self, id: &Hash) -> Result<ContentRecord, ClientError> {
+        self.get(&format!("/v1/contents/{id}"))
+    }
+
+    /// `GET /v1/auctions/{id}`.
+    pub fn auction(&self, id: &Hash) -> Result<AuctionAnswer, ClientError> {
+        self.get(&format!("/v1/auctions/{id}"))
+    }
+
+    /// `GET /v1/escrows/{escrow}`.
+    pub fn escrow(&self, escrow: &EscrowId) -> Result<EscrowAnswer, ClientError> {
+        self.get(&format!("/v1/escrows/{escrow}"))
+    }
+
+    /// `GET /v1/claims`.
+    pub fn claims(&self) -> Result<ClaimsAnswer, ClientError> {
+        self.get("/v1/claims")
+    }
+
+    /// `GET /v1/contributions/{id}`.
+    pub fn contribution(&self, id: &Hash) -> Result<ContributionRow, ClientError> {
+        self.get(&format!("/v1/contributions/{id}"))
+    }
+
+    /// `GET /v1/quotas`.
+    pub fn quota_offers(&self) -> Result<Vec<QuotaOfferRow>, ClientError> {
+        self.get("/v1/quotas")
+    }
+
+    /// `GET /v1/quotas/{account}`.
+    pub fn quotas(&self, account: &AccountId) -> Result<Vec<QuotaRow>, ClientError> {
+        self.get(&format!("/v1/quotas/{account}"))
+    }
+
+    /// `GET /v1/events/{id}`.
+    pub fn event(&self, id: EventId) -> Result<EventReport, ClientError> {
+        self.get(&format!("/v1/events/{id}"))
+    }
+
+    /// `GET /v1/tasks/{escrow}`.
+    pub fn task(&self, escrow: &EscrowId) -> Result<TaskRow, ClientError> {
+        self.get(&format!("/v1/tasks/{escrow}"))
+    }
+
+    /// `GET /v1/tasks/{escrow}/receipts`.
+    pub fn task_receipts(&self, escrow: &EscrowId) -> Result<Vec<ReceiptRow>, ClientError> {
+        self.get(&format!("/v1/tasks/{escrow}/receipts"))
+    }
+}

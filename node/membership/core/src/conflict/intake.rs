@@ -1,0 +1,132 @@
+//! Admission control for the conflict log: deduplication and rate limits.
+//!
+//! The counters are computed from the log itself, so electing a new coordinator does not reset any budget.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_arrival_core::event::ConflictKind;
+use mesh30k_ledger::types::{AgentId, NodeId, PERIOD_MS, TimeMs};
+
+use super::{Conflict, ConflictDecision, ConflictLog, MAX_OPEN};
+
+/// Maximum number of unproven conflicts per reporter. A conflict counts while it is open or less than a day old. Each
+/// automatic outcome (upheld, dismissed or undecided) has a separate budget.
+pub const REPORTER_BUDGET: u32 = 32;
+/// Maximum number of unproven conflicts per sector and day. Each automatic outcome (upheld, dismissed or undecided) has
+/// a separate budget.
+pub const SECTOR_BUDGET: u32 = 1_024;
+/// Maximum number of times per day that an agent can leave quarantine by reloading its context. Without a limit, a host
+/// could fill the log by discarding its context deliberately.
+pub const MAX_RELOADS: u32 = 3;
+/// Maximum number of repeat offences (wrong context hashes) per sector and day. Beyond this limit, each agent can leave
+/// quarantine by reloading its context only once per day.
+const MAX_RELAPSES: u32 = 1_024;
+/// Deduplication window for accusations of the same kind against one agent. It does not apply to proven misbehaviour.
+const REPEAT_MS: u64 = 3_600_000;
+
+/// The decision of the automatic rules, or `None` if an operator must review the conflict.
+///
+/// Each ruling has its own budgets. Otherwise false reports or deliberately failed tasks could use up the budget for
+/// conflicts that need review.
+type Ruling = Option<ConflictDecision>;
+/// A receipt is identified by its host's signature.
+type ReceiptId = [u8; 64];
+
+/// The reason why a conflict was not logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IntakeRefusal {
+    /// The log already contains this conflict.
+    Known,
+    /// The reporter or the sector has reached its rate limit for unproven conflicts.
+    OverBudget,
+}
+
+/// A summary of the conflict log at one instant, used to decide which new conflicts to admit.
+#[derive(Debug, Default)]
+pub struct Intake {
+    held: BTreeSet<(AgentId, ConflictKind)>,
+    recent: BTreeSet<(AgentId, ConflictKind, Ruling)>,
+    /// Receipts that have already been disputed. Receipts are public, so without this set any node could dispute a
+    /// receipt again after an operator closed the case.
+    disputed: BTreeSet<(ReceiptId, ConflictKind)>,
+    /// Receipts that have caused a quarantine. The same receipt cannot quarantine the agent again after its release.
+    spent: BTreeSet<ReceiptId>,
+    by_reporter: BTreeMap<(NodeId, Ruling), u32>,
+    today: BTreeMap<Ruling, u32>,
+    wrong_contexts: BTreeMap<AgentId, u32>,
+    relapses: u32,
+    open: u32,
+}
+
+impl Intake {
+    /// Builds the summary from the log.
+    #[must_use]
+    pub fn new(log: &ConflictLog, now: TimeMs) -> Self {
+        let mut intake = Self::default();
+        for case in log.cases() {
+            intake.note(&case.conflict, now.since_ms(case.conflict.at), case.verdict());
+        }
+        intake
+    }
+
+    /// Checks whether a conflict may be logged, and updates the counters if so. Budgets do not apply to proven
+    /// misbehaviour.
+    ///
+    /// # Errors
+    /// Returns an [`IntakeRefusal`] if the conflict is a duplicate or exceeds a budget.
+    pub fn admit(&mut self, conflict: &Conflict) -> Result<(), IntakeRefusal> {
+        let (agent, kind, receipt) = (conflict.agent, conflict.observation.kind(), receipt_id(conflict));
+        let ruling = conflict.ruling().map(|(verdict, _)| verdict);
+        if self.held.contains(&(agent, kind)) || receipt.is_some_and(|id| self.spent.contains(&id)) {
+            return Err(IntakeRefusal::Known);
+        }
+        if !conflict.convicts() {
+            if self.recent.contains(&(agent, kind, ruling))
+                || receipt.is_some_and(|id| self.disputed.contains(&(id, kind)))
+            {
+                return Err(IntakeRefusal::Known);
+            }
+            if self.by_reporter.get(&(conflict.reporter, ruling)).is_some_and(|said| *said >= REPORTER_BUDGET)
+                || self.today.get(&ruling).is_some_and(|said| *said >= SECTOR_BUDGET)
+                || ruling.is_none() && self.open >= MAX_OPEN
+            {
+                return Err(IntakeRefusal::OverBudget);
+            }
+        }
+        self.note(conflict, 0, ruling);
+        Ok(())
+    }
+
+    /// Returns `true` if a context reload may lift this agent's quarantine.
+    #[must_use]
+    pub fn may_reload(&self, agent: AgentId) -> bool {
+        let allowed = if self.relapses < MAX_RELAPSES { MAX_RELOADS } else { 1 };
+        self.wrong_contexts.get(&agent).is_none_or(|times| *times <= allowed)
+    }
+
+    /// Adds a conflict to the counters. `verdict` is the current decision, which may be an operator's.
+    fn note(&mut self, conflict: &Conflict, age_ms: u64, verdict: Option<ConflictDecision>) {
+        let count = |counter: &mut u32, counts: bool| *counter = counter.saturating_add(u32::from(counts));
+        let (agent, kind, receipt) = (conflict.agent, conflict.observation.kind(), receipt_id(conflict));
+        let (ruling, convicts) = (conflict.ruling().map(|(verdict, _)| verdict), conflict.convicts());
+        let (is_open, is_of_today) = (verdict.is_none(), age_ms < PERIOD_MS);
+        let holds = verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
+        self.held.extend(holds.then_some((agent, kind)));
+        self.recent.extend((is_open || age_ms < REPEAT_MS).then_some((agent, kind, ruling)));
+        self.disputed.extend(receipt.map(|id| (id, kind)));
+        self.spent.extend(receipt.filter(|_| convicts || holds || verdict == Some(ConflictDecision::Released)));
+        count(&mut self.open, is_open);
+        if !convicts {
+            count(self.by_reporter.entry((conflict.reporter, ruling)).or_default(), is_open || is_of_today);
+            count(self.today.entry(ruling).or_default(), is_of_today);
+        } else if kind == ConflictKind::ContextDivergence && is_of_today {
+            let times = self.wrong_contexts.entry(agent).or_default();
+            count(&mut self.relapses, *times > 0);
+            count(times, true);
+        }
+    }
+}
+
+fn receipt_id(conflict: &Conflict) -> Option<ReceiptId> {
+    conflict.observation.receipt().map(|receipt| receipt.host_signature.0)
+}

@@ -1,0 +1,106 @@
+//! Conflicts and the automatic rules that decide them.
+
+use std::fmt;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{ConflictDecision, ContextPoll, Observation, SignedChallengeResponse};
+
+/// A reported observation about an agent, with the result of the coordinator's own check.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct Conflict {
+    /// Time at which the coordinator checked the report.
+    pub at: TimeMs,
+    pub agent: AgentId,
+    pub reporter: NodeId,
+    pub observation: Observation,
+    pub finding: Finding,
+}
+
+/// The result of a coordinator's check of a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "ConflictFinding")]
+pub enum Finding {
+    /// The host gave no signed answer, or the task could not be re-executed.
+    Nothing,
+    /// The reporter is the agent's own host.
+    Admitted,
+    /// The coordinator challenged the agent and received this signed response.
+    Asked(SignedChallengeResponse),
+    /// The coordinator challenged the agent and counted the sector's hosts that report the expected context hash.
+    Polled { answer: SignedChallengeResponse, poll: ContextPoll },
+    /// The coordinator re-executed the task and obtained an output with this hash.
+    Ran(Hash),
+}
+
+/// The rule that decided a conflict automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "ConflictRule")]
+pub enum Rule {
+    /// A host's report against its own agent is trusted.
+    Provenance,
+    /// The majority's context hash is taken as correct, provided that it matches the coordinator's own.
+    Majority,
+    /// An answer must have a later timestamp than its request.
+    Causality,
+    /// The coordinator repeated the request or re-executed the task.
+    RepeatedRun,
+    /// The agent reloaded its context, which is now correct.
+    Reload,
+}
+
+impl Conflict {
+    /// Returns the decision of the automatic rules, or `None` if an operator must decide.
+    #[must_use]
+    pub fn ruling(&self) -> Option<(ConflictDecision, Rule)> {
+        let (holds, rule) = match (&self.observation, &self.finding) {
+            (Observation::Failure { .. }, Finding::Admitted) => (true, Rule::Provenance),
+            (Observation::Digest { .. } | Observation::Probe { .. }, Finding::Asked(answer)) => {
+                (answer.response.is_wrong(), Rule::RepeatedRun)
+            }
+            (Observation::Paradox { .. }, Finding::Asked(answer)) => (answer.response.is_paradox(), Rule::Causality),
+            (Observation::Context { expected, .. }, Finding::Polled { answer, poll }) if poll.is_won() => {
+                (answer.response.context != *expected, Rule::Majority)
+            }
+            (Observation::Repeat { receipt, .. }, Finding::Ran(output)) => {
+                (receipt.report.output != *output, Rule::RepeatedRun)
+            }
+            // If the receipt is correct, no rule can decide. Only the sender and the receiver know which output was
+            // delivered.
+            (Observation::Output { receipt, .. }, Finding::Ran(output)) if receipt.report.output != *output => {
+                (true, Rule::RepeatedRun)
+            }
+            _ => return None,
+        };
+        Some((if holds { ConflictDecision::Upheld } else { ConflictDecision::Dismissed }, rule))
+    }
+
+    /// Returns a sort key for severity. Of several conflicts, the most severe is reported to the operator.
+    #[must_use]
+    pub fn severity(&self) -> impl Ord + use<> {
+        (!matches!(self.ruling(), Some((ConflictDecision::Dismissed, _))), self.observation.priority())
+    }
+
+    /// Returns `true` if the automatic rules quarantine the agent.
+    #[must_use]
+    pub fn convicts(&self) -> bool {
+        self.observation.warrants_quarantine() && matches!(self.ruling(), Some((ConflictDecision::Upheld, _)))
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Provenance => "its host's own report",
+            Self::Majority => "the majority of hosts",
+            Self::Causality => "the order of cause and effect",
+            Self::RepeatedRun => "a repeated run",
+            Self::Reload => "a reload of its context",
+        })
+    }
+}

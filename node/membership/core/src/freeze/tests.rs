@@ -1,0 +1,114 @@
+use super::*;
+use mesh30k_ledger::types::{Hash, SectorId};
+use proptest::prelude::*;
+
+const NOW: MeshTimeUs = MeshTimeUs(1_000_000_000);
+const CLUSTER: ClusterId = ClusterId { sector: SectorId(1), index: 2 };
+const UNTIL: TimeMs = TimeMs(2_000_000);
+
+fn order(id: u8, scope: Scope, until: Option<TimeMs>) -> FreezeCommand {
+    FreezeCommand { id: Hash([id; 32]), scope, reason: format!("order {id}"), until }
+}
+
+fn frozen(scope: Scope) -> Frozen {
+    Frozen { scope, reason: "ledger".into(), until: UNTIL }
+}
+
+#[test]
+fn freeze_covers_its_scope_until_expiry() {
+    let scopes = [Scope::Global, Scope::Sector(SectorId(1)), Scope::Cluster(CLUSTER), Scope::Agent(AgentId(7))];
+    for scope in scopes {
+        let mut active = ActiveFreezes::new();
+        assert_eq!(active.on_freeze_command(order(1, scope, Some(UNTIL)), NOW), Merged::New);
+        assert_eq!(active.on_freeze_command(order(1, scope, Some(UNTIL)), NOW), Merged::Known);
+        let end = MeshTimeUs(2_000_000_000);
+        assert!(active.is_frozen(AgentId(7), CLUSTER, end.plus_us(-1)) && !active.is_frozen(AgentId(7), CLUSTER, end));
+        let elsewhere = ClusterId { sector: SectorId(9), index: 2 };
+        assert_eq!(active.is_frozen(AgentId(8), elsewhere, NOW), scope == Scope::Global);
+        assert_eq!((active.next_change(NOW), active.list(end)), (Some(end), vec![]));
+    }
+}
+
+#[test]
+fn ledger_is_authoritative_and_duplicates_are_ignored() {
+    let mut active = ActiveFreezes::new();
+    let (freeze, thaw) = (order(1, Scope::Global, Some(UNTIL)), order(2, Scope::Global, None));
+    active.on_freeze_command(freeze.clone(), NOW);
+    active.on_ledger(Height(5), [frozen(Scope::Global)], [freeze.id]);
+    assert_eq!(active.list(NOW), [frozen(Scope::Global)]);
+    active.on_freeze_command(thaw.clone(), NOW);
+    assert!(active.list(NOW).is_empty(), "a thaw counts on receipt");
+    active.on_ledger(Height(6), [], [thaw.id]);
+    assert_eq!(active.on_freeze_command(freeze, NOW), Merged::Known, "a late copy does not freeze again");
+    assert!(active.list(NOW).is_empty());
+    assert_eq!(active.on_ledger(Height(5), [frozen(Scope::Global)], []), Merged::Known, "an older height");
+    assert!(active.list(NOW).is_empty());
+}
+
+#[test]
+fn unrecorded_thaw_expires() {
+    let mut active = ActiveFreezes::new();
+    let far = Frozen { until: TimeMs(100_000_000), ..frozen(Scope::Global) };
+    active.on_ledger(Height(1), [far.clone()], []);
+    active.on_freeze_command(order(2, Scope::Global, None), NOW);
+    let lapse = NOW.plus_us(PENDING_THAW_US);
+    assert_eq!(active.next_change(NOW), Some(lapse));
+    assert!(active.list(lapse.plus_us(-1)).is_empty());
+    assert_eq!(active.list(lapse), [far]);
+}
+
+#[test]
+fn full_pending_queue_drops_oldest_command() {
+    let mut active = ActiveFreezes::new();
+    for id in 0..=u8::MAX {
+        active.on_freeze_command(order(id, Scope::Agent(AgentId(u64::from(id))), Some(UNTIL)), NOW);
+    }
+    active.on_freeze_command(FreezeCommand { id: Hash::of(b"last"), ..order(0, Scope::Global, Some(UNTIL)) }, NOW);
+    assert_eq!((active.dropped(), active.list(NOW).len()), (1, MAX_PENDING_COMMANDS));
+    assert!(active.scope(Scope::Global, NOW).is_some());
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Order(u8, Scope, bool),
+    Ledger(u64, Vec<Scope>),
+    Wait(i64),
+}
+
+fn arb_scope() -> impl Strategy<Value = Scope> {
+    prop_oneof![
+        Just(Scope::Global),
+        (0..2_u32).prop_map(|s| Scope::Sector(SectorId(s))),
+        (0..6_u64).prop_map(|a| Scope::Agent(AgentId(a)))
+    ]
+}
+
+fn arb_step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        (any::<u8>(), arb_scope(), any::<bool>()).prop_map(|(id, scope, freeze)| Step::Order(id, scope, freeze)),
+        (0..9_u64, prop::collection::vec(arb_scope(), 0..3)).prop_map(|(height, scopes)| Step::Ledger(height, scopes)),
+        (0..900_000_000_i64).prop_map(Step::Wait),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn is_frozen_agrees_with_listed_scopes(steps in prop::collection::vec(arb_step(), 1..40)) {
+        let mut active = ActiveFreezes::new();
+        let hosted: BTreeMap<AgentId, ClusterId> =
+            (0..6).map(|a| (AgentId(a), ClusterId { sector: SectorId((a % 2) as u32), index: 0 })).collect();
+        let mut now = NOW;
+        for step in steps {
+            match step {
+                Step::Order(id, scope, freeze) => { active.on_freeze_command(order(id, scope, freeze.then_some(UNTIL)), now); }
+                Step::Ledger(height, scopes) => { active.on_ledger(Height(height), scopes.into_iter().map(frozen), []); }
+                Step::Wait(us) => now = now.plus_us(us),
+            }
+            let listed = active.list(now);
+            for (agent, cluster) in &hosted {
+                let is_covered = listed.iter().any(|frozen| frozen.scope.covers(*agent, *cluster));
+                prop_assert_eq!(active.is_frozen(*agent, *cluster, now), is_covered);
+            }
+        }
+    }
+}

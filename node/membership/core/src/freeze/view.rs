@@ -1,0 +1,59 @@
+//! Read-only snapshot of the active freezes, shared between the components of a node.
+
+use std::sync::Arc;
+
+use mesh30k_ledger::types::{AgentId, ClusterId, Scope, TxId};
+use mesh30k_types::time::MeshTimeUs;
+
+use super::{ActiveFreezes, Frozen};
+
+/// A snapshot of the active freezes. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct FreezeView {
+    active: Arc<ActiveFreezes>,
+    /// Id and receive time (mesh time) of the newest command that this node received, if any.
+    pub last_command: Option<(TxId, MeshTimeUs)>,
+    /// Increases with every change.
+    pub version: u64,
+}
+
+impl FreezeView {
+    /// Creates a snapshot of `active`. See the fields for `last_command` and `version`.
+    #[must_use]
+    pub fn new(active: ActiveFreezes, last_command: Option<(TxId, MeshTimeUs)>, version: u64) -> Self {
+        Self { active: Arc::new(active), last_command, version }
+    }
+
+    /// Returns the active freezes, so that task placement can skip frozen agents.
+    #[must_use]
+    pub fn active(&self) -> &ActiveFreezes {
+        &self.active
+    }
+
+    /// Returns `true` if the agent is frozen at `now`, directly or through its cluster, its sector or the whole mesh.
+    #[must_use]
+    pub fn is_frozen(&self, agent: AgentId, cluster: ClusterId, now: MeshTimeUs) -> bool {
+        self.active.is_frozen(agent, cluster, now)
+    }
+
+    /// Returns `true` if `scope` or an enclosing scope is frozen at `now`.
+    ///
+    /// For an agent scope, this checks only the agent and global scopes. Use [`Self::is_frozen`] to also check the
+    /// agent's cluster and sector.
+    #[must_use]
+    pub fn covers(&self, scope: Scope, now: MeshTimeUs) -> bool {
+        let cluster_in = |cluster: ClusterId| [Scope::Cluster(cluster), Scope::Sector(cluster.sector)];
+        let wider = match scope {
+            Scope::Global => Vec::new(),
+            Scope::Sector(_) | Scope::Agent(_) => vec![scope],
+            Scope::Cluster(cluster) => cluster_in(cluster).to_vec(),
+        };
+        wider.into_iter().chain([Scope::Global]).any(|scope| self.active.scope(scope, now).is_some())
+    }
+
+    /// Returns all freezes active at `now`.
+    #[must_use]
+    pub fn list(&self, now: MeshTimeUs) -> Vec<Frozen> {
+        self.active.list(now)
+    }
+}

@@ -1,0 +1,129 @@
+//! Heartbeat aggregation at a cluster lead. The lead forwards the newest batch of each host and reports hosts that stop
+//! sending heartbeats.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::time::MeshTimeUs;
+
+use super::pending::Pending;
+use super::{BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, SignedHostBatch, VerifiedBatch};
+
+/// Minimum interval between forwards. A cluster lead forwards batches immediately, up to ten times per second.
+pub const FORWARD_GAP_US: i64 = 100_000;
+/// Maximum interval between forwards. An empty message is sent as a keep-alive.
+pub const FORWARD_EVERY_US: i64 = 1_000_000;
+/// A host is suspected after three missed heartbeats.
+pub const SUSPECT_AFTER_US: i64 = 3 * HEARTBEAT_INTERVAL_US;
+
+/// An action for the cluster lead to perform.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AggregatorAction {
+    /// Send these batches to the coordinator. An empty list is sent too, as the cluster lead's keep-alive.
+    Forward(Vec<SignedHostBatch>),
+    /// Report to the coordinator that this host is silent.
+    Suspect {
+        host: NodeId,
+        /// Time since the host's last heartbeat.
+        silent_us: i64,
+    },
+    /// Report to the coordinator that a suspected host is sending heartbeats again.
+    Cleared { host: NodeId },
+}
+
+#[derive(Clone, Copy, Debug)]
+struct HostLiveness {
+    last: MeshTimeUs,
+    suspected: bool,
+    left: bool,
+}
+
+/// Collects heartbeat batches from the hosts that report to this cluster lead.
+#[derive(Clone, Debug, Default)]
+pub struct HeartbeatAggregator {
+    pending: Pending,
+    hosts: BTreeMap<NodeId, HostLiveness>,
+    cleared: BTreeSet<NodeId>,
+    forwarded: Option<MeshTimeUs>,
+    foreign: u64,
+}
+
+impl HeartbeatAggregator {
+    /// Creates an aggregator without hosts.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the hosts assigned to this node. A new host has a grace period of three heartbeat intervals.
+    pub fn set_hosts(&mut self, hosts: &BTreeSet<NodeId>, now: MeshTimeUs) {
+        self.hosts.retain(|host, _| hosts.contains(host));
+        for host in hosts {
+            self.hosts.entry(*host).or_insert(HostLiveness { last: now, suspected: false, left: false });
+        }
+    }
+
+    /// Queues a host's batch. Batches from hosts not assigned to this node are dropped and counted.
+    pub fn push(&mut self, batch: VerifiedBatch, now: MeshTimeUs) {
+        let host = batch.batch().host;
+        let Some(heard) = self.hosts.get_mut(&host) else {
+            self.foreign = self.foreign.saturating_add(1);
+            return;
+        };
+        let left = batch.batch().kind == BatchKind::Leave;
+        if !self.pending.push(batch) {
+            return;
+        }
+        heard.last = heard.last.max(now);
+        heard.left = left;
+        if std::mem::take(&mut heard.suspected) {
+            self.cleared.insert(host);
+        }
+    }
+
+    /// Returns the actions that are due at `now`.
+    pub fn poll(&mut self, now: MeshTimeUs) -> Vec<AggregatorAction> {
+        let mut actions = Vec::new();
+        // A keep-alive may be sent slightly early, but batches must respect the minimum interval.
+        let early_us = if self.pending.len() > 0 { 0 } else { EARLY_US };
+        if self.next_forward() <= now.plus_us(early_us) {
+            self.forwarded = Some(now);
+            actions.push(AggregatorAction::Forward(self.pending.take(MAX_BATCH_BYTES)));
+        }
+        actions.extend(std::mem::take(&mut self.cleared).into_iter().map(|host| AggregatorAction::Cleared { host }));
+        for (host, heard) in &mut self.hosts {
+            let silent_us = now.since_us(heard.last);
+            if silent_us >= SUSPECT_AFTER_US && !heard.suspected && !heard.left {
+                heard.suspected = true;
+                actions.push(AggregatorAction::Suspect { host: *host, silent_us });
+            }
+        }
+        actions
+    }
+
+    /// Returns the time at which [`Self::poll`] next has an action.
+    #[must_use]
+    pub fn next_wakeup(&self) -> MeshTimeUs {
+        let watched = self.hosts.values().filter(|heard| !heard.suspected && !heard.left);
+        let suspicion = watched.map(|heard| heard.last.plus_us(SUSPECT_AFTER_US)).min();
+        let forward = self.next_forward();
+        suspicion.map_or(forward, |suspicion| suspicion.min(forward))
+    }
+
+    /// Returns the earliest time at which queued batches may be forwarded, or `None` if none are queued.
+    #[must_use]
+    pub fn next_update(&self) -> Option<MeshTimeUs> {
+        (self.pending.len() > 0).then(|| self.next_forward())
+    }
+
+    fn next_forward(&self) -> MeshTimeUs {
+        let gap_us = if self.pending.len() > 0 { FORWARD_GAP_US } else { FORWARD_EVERY_US };
+        self.forwarded.map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))
+    }
+
+    /// Returns the number of batches dropped because the host was not assigned to this node or the queue was full.
+    #[must_use]
+    pub const fn dropped(&self) -> u64 {
+        self.foreign.saturating_add(self.pending.dropped)
+    }
+}

@@ -1,0 +1,243 @@
+//! The sector coordinator's state machine. It runs on the sector's Raft leader and manages heartbeats, leases and
+//! summaries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_types::time::MeshTimeUs;
+use mesh30k_types::wire::Hlc;
+
+use super::{LeaseManager, SectorDelta, SectorEffect, SectorEntry, SectorState};
+use crate::conflict::ConflictCounts;
+use crate::fencing::FencingToken;
+use crate::heartbeat::{Coalescer, VerifiedBatch};
+use crate::registry::{SectorSummary, SectorView};
+
+/// Lower bound on the regular interval between a coordinator's sector summaries (10 s).
+pub const SUMMARY_EVERY_US: i64 = 10_000_000;
+/// The summary interval is this value times the number of sectors. Every node receives every summary, so this limits
+/// the mesh-wide rate to one summary per second (ADR 0012).
+const SUMMARY_PER_SECTOR_US: i64 = 1_000_000;
+
+/// Returns the interval between a coordinator's summaries in a mesh of `sectors` sectors.
+#[must_use]
+pub fn summary_period_us(sectors: usize) -> i64 {
+    i64::try_from(sectors).unwrap_or(i64::MAX).saturating_mul(SUMMARY_PER_SECTOR_US).max(SUMMARY_EVERY_US)
+}
+/// Minimum interval between sector deltas. Changes are published immediately, up to ten times per second.
+pub const DELTA_EVERY_US: i64 = 100_000;
+/// Minimum interval between requests to the same host for a full batch (5 s).
+pub const ASK_FULL_GAP_US: i64 = 5_000_000;
+
+/// An action for the coordinator to perform.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CoordinatorAction {
+    /// Propose this entry to the sector's Raft group.
+    Propose(SectorEntry),
+    /// Publish this delta on the sector's topic.
+    GossipDelta(SectorDelta),
+    /// Sign this summary and publish it on the summary topic.
+    GossipSummary(SectorSummary),
+    /// Request a full batch from this host. On receipt, the host calls `HeartbeatSender::on_full_requested`, or
+    /// `on_stale` with `newest`.
+    AskFull {
+        host: NodeId,
+        /// The newest sequence number that the Raft group has committed for the host.
+        newest: u64,
+    },
+}
+
+/// Sans-IO state machine of a sector coordinator. It is idle while this voter is not the leader.
+#[derive(Clone, Debug)]
+pub struct SectorCoordinator {
+    sector: SectorId,
+    term: Option<u64>,
+    coalescer: Coalescer,
+    lease_manager: LeaseManager,
+    published: FencingToken,
+    published_conflicts: ConflictCounts,
+    next_update: MeshTimeUs,
+    next_summary: MeshTimeUs,
+    last_summary: MeshTimeUs,
+    summary_period_us: i64,
+    ask_full: BTreeMap<NodeId, u64>,
+    asked_full: BTreeMap<NodeId, MeshTimeUs>,
+}
+
+impl SectorCoordinator {
+    /// Creates the state machine for a voter of `sector`. It is idle until the voter is elected.
+    #[must_use]
+    pub fn new(sector: SectorId) -> Self {
+        Self {
+            sector,
+            term: None,
+            coalescer: Coalescer::new(),
+            lease_manager: LeaseManager::new(),
+            published: FencingToken::NONE,
+            published_conflicts: ConflictCounts::default(),
+            next_update: MeshTimeUs(i64::MIN),
+            next_summary: MeshTimeUs(i64::MIN),
+            last_summary: MeshTimeUs(i64::MIN),
+            summary_period_us: SUMMARY_EVERY_US,
+            ask_full: BTreeMap::new(),
+            asked_full: BTreeMap::new(),
+        }
+    }
+
+    /// Sets the candidates for cluster lead. See [`LeaseManager::set_members`].
+    pub fn set_members(
+        &mut self,
+        clusters: BTreeMap<ClusterId, BTreeMap<NodeId, u32>>,
+        others: BTreeSet<NodeId>,
+        now: MeshTimeUs,
+    ) {
+        self.lease_manager.set_members(clusters, others, now);
+    }
+
+    /// Sets the number of sectors in the mesh. See [`summary_period_us`].
+    pub fn set_sectors(&mut self, sectors: usize) {
+        self.summary_period_us = summary_period_us(sectors);
+    }
+
+    /// Schedules the next summary early after an urgent change. It is sent no sooner than a tenth of the regular
+    /// interval after the previous one. This caps the mesh-wide rate at ten summaries per second.
+    pub fn expedite_summary(&mut self) {
+        self.next_summary = self.next_summary.min(self.last_summary.plus_us(self.summary_period_us / 10));
+    }
+
+    /// Activates the coordinator. Call this once this node is the leader in `term` and has applied all entries of
+    /// earlier terms.
+    pub fn on_elected(&mut self, term: u64, state: &SectorState, now: MeshTimeUs) {
+        if self.term == Some(term) {
+            return;
+        }
+        self.term = Some(term);
+        self.published = state.applied();
+        self.lease_manager.on_elected(now);
+        self.next_summary = now;
+    }
+
+    /// Deactivates the coordinator after this node lost leadership. Queued batches are dropped; the hosts will report
+    /// to the next leader.
+    pub fn on_deposed(&mut self) {
+        self.term = None;
+        self.coalescer.clear();
+        self.ask_full.clear();
+        self.asked_full.clear();
+    }
+
+    /// Returns the Raft term in which this node is the leader, or `None` if it is not the leader.
+    #[must_use]
+    pub const fn term(&self) -> Option<u64> {
+        self.term
+    }
+
+    /// Handles batches forwarded by a cluster lead. An empty message is a keep-alive.
+    pub fn on_forward(&mut self, lead: NodeId, batches: impl IntoIterator<Item = VerifiedBatch>, now: MeshTimeUs) {
+        self.lease_manager.on_seen(lead, now);
+        for batch in batches {
+            self.on_batch(batch, now);
+        }
+    }
+
+    /// Handles a host's batch, received from its cluster lead or directly from the host.
+    pub fn on_batch(&mut self, batch: VerifiedBatch, now: MeshTimeUs) {
+        self.lease_manager.on_seen(batch.batch().host, now);
+        if self.term.is_some() {
+            self.coalescer.push(batch);
+        }
+    }
+
+    /// Records that a message was received from `node`.
+    pub fn on_seen(&mut self, node: NodeId, now: MeshTimeUs) {
+        self.lease_manager.on_seen(node, now);
+    }
+
+    /// Records that `node` is down: its connections closed, or other nodes confirmed its failure.
+    pub fn on_down(&mut self, node: NodeId) {
+        self.lease_manager.on_down(node);
+    }
+
+    /// Handles the effects of an applied entry, regardless of which node proposed it.
+    pub fn on_applied(&mut self, effects: &[SectorEffect]) {
+        for effect in effects {
+            match effect {
+                SectorEffect::Batch(committed) => {
+                    let batch = &committed.signed.batch;
+                    self.coalescer.on_committed(batch.host, batch.sequence);
+                }
+                SectorEffect::BatchRefused { host, sequence, needs_full, newest } => {
+                    self.coalescer.on_committed(*host, *sequence);
+                    if *needs_full && self.term.is_some() {
+                        self.ask_full.insert(*host, *newest);
+                    }
+                }
+                SectorEffect::Lease(_) | SectorEffect::LeaseRefused(_) | SectorEffect::Unreadable => {}
+            }
+        }
+    }
+
+    /// Returns the actions that are due at `now`. `stamp` is the timestamp for the summary, and `view` is this node's
+    /// registry of the sector.
+    pub fn poll(
+        &mut self,
+        now: MeshTimeUs,
+        stamp: Hlc,
+        state: &SectorState,
+        view: &SectorView,
+    ) -> Vec<CoordinatorAction> {
+        if self.term.is_none() {
+            return Vec::new();
+        }
+        let mut actions = Vec::new();
+        let grants = self.lease_manager.decide(state.leases(), now);
+        if !grants.is_empty() {
+            actions.push(CoordinatorAction::Propose(SectorEntry::Leases(grants)));
+        }
+        let batches = self.coalescer.poll(now);
+        actions.extend(batches.map(|batches| CoordinatorAction::Propose(SectorEntry::HostBatches(batches))));
+        if state.applied() > self.published && self.next_update <= now {
+            let news = SectorDelta::of(state, self.published);
+            self.published = news.to;
+            self.next_update = now.plus_us(DELTA_EVERY_US);
+            actions.push(CoordinatorAction::GossipDelta(news));
+        }
+        let conflicts = state.conflicts().counts();
+        if conflicts != self.published_conflicts {
+            // Publish changed conflict counts early, because an operator may need to act on them.
+            self.expedite_summary();
+        }
+        if self.next_summary <= now {
+            self.last_summary = now;
+            self.published_conflicts = conflicts;
+            self.next_summary = now.plus_us(self.summary_period_us);
+            actions.push(CoordinatorAction::GossipSummary(SectorSummary {
+                sector: self.sector,
+                version: state.applied(),
+                at: stamp,
+                clusters: view.cluster_summaries(now),
+                conflicts,
+            }));
+        }
+        actions.extend(self.requests(now));
+        actions
+    }
+
+    /// Returns the next deadline for calling [`Self::poll`], or `None` while this node is not the leader.
+    #[must_use]
+    pub fn next_wakeup(&self, state: &SectorState, now: MeshTimeUs) -> Option<MeshTimeUs> {
+        self.term?;
+        let news = (state.applied() > self.published).then_some(self.next_update);
+        let ask = (!self.ask_full.is_empty()).then_some(now);
+        let others = [self.lease_manager.next_wakeup(state.leases(), now), self.coalescer.next_wakeup(), news, ask];
+        others.into_iter().flatten().chain([self.next_summary]).min()
+    }
+
+    fn requests(&mut self, now: MeshTimeUs) -> Vec<CoordinatorAction> {
+        self.asked_full.retain(|_, at| now < at.plus_us(ASK_FULL_GAP_US));
+        let wanted = std::mem::take(&mut self.ask_full);
+        let fresh: Vec<_> = wanted.into_iter().filter(|(host, _)| !self.asked_full.contains_key(host)).collect();
+        self.asked_full.extend(fresh.iter().map(|(host, _)| (*host, now)));
+        fresh.into_iter().map(|(host, newest)| CoordinatorAction::AskFull { host, newest }).collect()
+    }
+}

@@ -1,0 +1,271 @@
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::{AgentClass, ClusterId, NodeId, SectorId};
+use mesh30k_types::time::MeshTimeUs;
+use mesh30k_types::wire::Hlc;
+use proptest::prelude::*;
+
+use super::*;
+use crate::fencing::FencingToken;
+use crate::heartbeat::{BatchKind, VerifiedBatch};
+use crate::registry::Registry;
+use crate::test_support::{batch, context, key, registration, report};
+
+const T0: MeshTimeUs = MeshTimeUs(1_000_000_000);
+const CLUSTER: ClusterId = ClusterId { sector: SectorId(0), index: 0 };
+
+fn grant(lead: u64, deputy: u64, from: MeshTimeUs, after: FencingToken) -> LeaseGrant {
+    let deputy = (deputy > 0).then_some(NodeId(deputy));
+    LeaseGrant { cluster: CLUSTER, lead: NodeId(lead), deputy, from, until: from.plus_us(LEASE_US), after }
+}
+
+fn manager(hosts: &[u64], others: &[u64]) -> LeaseManager {
+    let mut manager = LeaseManager::new();
+    let hosts = hosts.iter().map(|host| (NodeId(*host), 10)).collect();
+    manager.set_members(BTreeMap::from([(CLUSTER, hosts)]), others.iter().map(|n| NodeId(*n)).collect(), T0);
+    manager
+}
+
+#[test]
+fn deputy_takes_over_only_after_lease_ends() {
+    let mut table = LeaseTable::new();
+    let lease = table.grant(FencingToken::new(1, 1), grant(1, 2, T0, FencingToken::NONE)).unwrap();
+    let who = |now| lease.holder(now).map(|(node, tenure)| (node.0, tenure.rank));
+    assert_eq!(who(T0.plus_us(-1)), None);
+    assert_eq!(who(T0), Some((1, Rank::Lead)));
+    assert_eq!(who(lease.until.plus_us(-1)), Some((1, Rank::Lead)));
+    assert_eq!(who(lease.until), None);
+    assert_eq!(who(lease.until.plus_us(DEPUTY_MARGIN_US)), Some((2, Rank::Deputy)));
+    assert_eq!(who(lease.until.plus_us(DEPUTY_MARGIN_US + LEASE_US)), None);
+}
+
+#[test]
+fn stale_fencing_tokens_are_rejected() {
+    let mut table = LeaseTable::new();
+    let (first, second) = (FencingToken::new(1, 1), FencingToken::new(2, 5));
+    let old = table.grant(first, grant(1, 2, T0, FencingToken::NONE)).unwrap();
+    assert!(matches!(table.grant(second, grant(2, 1, T0, first)), Err(LeaseError::Held { .. })));
+    table.grant(second, grant(2, 3, old.until, first)).unwrap();
+    let stale = LeaseError::Stale { cluster: CLUSTER, found: first, newest: second };
+    assert_eq!(table.grant(FencingToken::new(2, 6), grant(1, 2, old.until, first)), Err(stale));
+    let claim = Tenure { fencing: first, rank: Rank::Lead };
+    assert_eq!(table.check(CLUSTER, NodeId(1), claim, T0), Err(stale));
+    assert_eq!(table.follow(old), Err(stale));
+    let newest = Tenure { fencing: second, rank: Rank::Lead };
+    assert!(table.check(CLUSTER, NodeId(2), newest, old.until).is_ok());
+    assert!(matches!(table.check(CLUSTER, NodeId(9), newest, old.until), Err(LeaseError::NotHolder { .. })));
+}
+
+#[test]
+fn previous_token_stays_valid_after_renewal() {
+    let mut table = LeaseTable::new();
+    let (first, second, third) = (FencingToken::new(1, 1), FencingToken::new(1, 4), FencingToken::new(1, 9));
+    let lease = table.grant(first, grant(1, 2, T0, FencingToken::NONE)).unwrap();
+    let claim = |fencing, rank| Tenure { fencing, rank };
+    let renewed = table.grant(second, grant(1, 2, T0.plus_us(1), first)).unwrap();
+    assert!(table.check(CLUSTER, NodeId(1), claim(first, Rank::Lead), T0.plus_us(2)).is_ok());
+    assert!(
+        table.check(CLUSTER, NodeId(2), claim(first, Rank::Deputy), T0.plus_us(2)).is_err(),
+        "no deputy of an old lease"
+    );
+    assert!(table.check(CLUSTER, NodeId(1), claim(first, Rank::Lead), renewed.until).is_err(), "not after its lease");
+    table.grant(third, grant(2, 1, renewed.until, second)).unwrap();
+    assert!(table.check(CLUSTER, NodeId(1), claim(second, Rank::Lead), renewed.until).is_err(), "not once deposed");
+    assert!(lease.until < renewed.until);
+}
+
+/// Commits the manager's proposed grants in order.
+fn commit(manager: &mut LeaseManager, table: &mut LeaseTable, index: &mut u64, now: MeshTimeUs) {
+    for grant in manager.decide(table, now) {
+        *index += 1;
+        table.grant(FencingToken::new(1, *index), grant).unwrap();
+    }
+}
+
+#[test]
+fn only_dead_lead_is_replaced_within_10s() {
+    let mut manager = manager(&[1, 2, 3], &[]);
+    let (mut table, mut index, mut now) = (LeaseTable::new(), 0, T0);
+    let mut first = None;
+    let mut dead_since = None;
+    for step in 0..400 {
+        now = T0.plus_us(step * 100_000);
+        for node in [1, 2, 3].map(NodeId) {
+            if dead_since.is_none() || Some(node) != first {
+                manager.on_seen(node, now);
+            }
+        }
+        commit(&mut manager, &mut table, &mut index, now);
+        let holder = table.holder(CLUSTER, now).map(|(node, _)| node);
+        match dead_since {
+            None => {
+                first = first.or(holder);
+                assert_eq!(holder, first, "no change and no pause while the lead lives");
+                if step == 200 {
+                    dead_since = Some(now);
+                }
+            }
+            Some(since) if now.since_us(since) >= 10_000_000 => {
+                assert!(holder.is_some() && holder != first);
+            }
+            Some(_) => {}
+        }
+    }
+    assert_eq!(table.get(CLUSTER).map(|lease| lease.deputy.is_some()), Some(true), "a new deputy is named");
+    assert!(now > T0);
+}
+
+#[test]
+fn sector_node_leads_cluster_without_live_hosts() {
+    let mut manager = manager(&[1], &[8, 9]);
+    manager.on_down(NodeId(1));
+    let grants = manager.decide(&LeaseTable::new(), T0);
+    assert_eq!(grants.iter().map(|g| (g.lead.0, g.deputy.map(|d| d.0))).collect::<Vec<_>>(), [(8, Some(9))]);
+    assert!(
+        manager.decide(&LeaseTable::new(), T0.plus_us(1)).is_empty(),
+        "proposed once, and again only after a while"
+    );
+    assert_eq!(manager.decide(&LeaseTable::new(), T0.plus_us(1_000_000)).len(), 1);
+}
+
+#[test]
+fn leads_are_spread_across_hosts() {
+    let mut manager = LeaseManager::new();
+    let hosts: BTreeMap<NodeId, u32> = (1..=4).map(|n| (NodeId(n), 10)).collect();
+    let clusters = (0..4).map(|index| (ClusterId { sector: SectorId(0), index }, hosts.clone())).collect();
+    manager.set_members(clusters, BTreeSet::new(), T0);
+    let leads: BTreeSet<u64> = manager.decide(&LeaseTable::new(), T0).iter().map(|grant| grant.lead.0).collect();
+    assert_eq!(leads.len(), 4);
+}
+
+fn signed(host: u64, sequence: u64, kind: BatchKind) -> crate::heartbeat::SignedHostBatch {
+    batch(host, sequence, kind, T0, vec![report(host, sequence * 1_000)]).sign(&context(), &key(1))
+}
+
+#[test]
+fn reader_follows_coordinator_deltas() {
+    let mut state = SectorState::new(SectorId(0));
+    let mut coordinator = SectorCoordinator::new(SectorId(0));
+    let (mut ours, mut reader) = (Registry::new(SectorId(0)), Registry::new(SectorId(0)));
+    ours.set_registrations([registration(1, 1, AgentClass::A)]);
+    reader.set_registrations([registration(1, 1, AgentClass::A)]);
+    coordinator.set_members(
+        BTreeMap::from([(CLUSTER, BTreeMap::from([(NodeId(1), 1), (NodeId(2), 1)]))]),
+        BTreeSet::new(),
+        T0,
+    );
+    assert!(coordinator.poll(T0, Hlc::default(), &state, ours.view()).is_empty(), "idle until elected");
+    coordinator.on_elected(3, &state, T0);
+    coordinator.on_forward(NodeId(1), [VerifiedBatch::trusted(signed(1, 1, BatchKind::Full)).unwrap()], T0);
+    let mut index = 0;
+    let mut leases = LeaseTable::new();
+    let (mut summaries, mut now) = (0, T0);
+    for _ in 0..50 {
+        for action in coordinator.poll(now, Hlc::default(), &state, ours.view()) {
+            match action {
+                CoordinatorAction::Propose(entry) => {
+                    index += 1;
+                    let position = FencingToken::new(3, index);
+                    let effects = state.apply(position, &entry.encode());
+                    assert!(
+                        effects.iter().all(|it| matches!(it, SectorEffect::Batch(_) | SectorEffect::Lease(_))),
+                        "{effects:?}"
+                    );
+                    let batches = effects.iter().filter_map(|effect| match effect {
+                        SectorEffect::Batch(b) => Some(VerifiedBatch::trusted(b.signed.clone()).unwrap()),
+                        _ => None,
+                    });
+                    assert!(ours.apply(position, batches).is_empty());
+                    coordinator.on_applied(&effects);
+                }
+                CoordinatorAction::GossipDelta(news) => {
+                    let news = SectorDelta::decode(&news.encode()).unwrap();
+                    let told =
+                        news.batches.into_iter().map(|b| (b.position, VerifiedBatch::trusted(b.signed).unwrap()));
+                    reader.follow(news.sector, (news.from, news.to), told).unwrap();
+                    news.leases.into_iter().for_each(|lease| assert!(leases.follow(lease).unwrap()));
+                }
+                CoordinatorAction::GossipSummary(_) => summaries += 1,
+                CoordinatorAction::AskFull { .. } => panic!("nothing is missing"),
+            }
+        }
+        now = now.max(coordinator.next_wakeup(&state, now).unwrap());
+    }
+    assert!(summaries >= 1 && leases == *state.leases() && leases.get(CLUSTER).is_some());
+    assert_eq!(reader.view().get(1.into_agent()), ours.view().get(1.into_agent()));
+    assert!(reader.view().get(1.into_agent()).is_some());
+    coordinator.on_deposed();
+    assert_eq!(coordinator.next_wakeup(&state, now), None);
+}
+
+trait IntoAgent {
+    fn into_agent(self) -> mesh30k_ledger::types::AgentId;
+}
+impl IntoAgent for u64 {
+    fn into_agent(self) -> mesh30k_ledger::types::AgentId {
+        mesh30k_ledger::types::AgentId(self)
+    }
+}
+
+fn arb_entry() -> impl Strategy<Value = Vec<u8>> {
+    let lease = (1..4_u64, 0..4_u64, 0..20_i64, 0..12_u64).prop_map(|(lead, deputy, at, after)| {
+        let after = if after == 0 { FencingToken::NONE } else { FencingToken::new(1, after) };
+        SectorEntry::Leases(vec![grant(lead, deputy, T0.plus_us(at * 1_000_000), after)]).encode()
+    });
+    let batches = (1..4_u64, 1..12_u64, any::<bool>()).prop_map(|(host, sequence, full)| {
+        let kind = if full || sequence == 1 { BatchKind::Full } else { BatchKind::Delta { base: sequence - 1 } };
+        SectorEntry::HostBatches(vec![signed(host, sequence, kind)]).encode()
+    });
+    prop_oneof![lease, batches, prop::collection::vec(any::<u8>(), 0..40)]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    #[test]
+    fn voters_agree_across_replay_and_snapshot_restore(entries in prop::collection::vec(arb_entry(), 1..40), cut in 0..40_usize) {
+        let mut one = SectorState::new(SectorId(0));
+        let mut two = SectorState::new(SectorId(0));
+        let mut holders: BTreeMap<Tenure, NodeId> = BTreeMap::new();
+        for (at, entry) in entries.iter().enumerate() {
+            let position = FencingToken::new(1, at as u64 + 1);
+            if at == cut {
+                two = SectorState::restore(SectorId(0), &two.snapshot()).unwrap();
+            }
+            let effects = one.apply(position, entry);
+            prop_assert_eq!(&effects, &two.apply(position, entry));
+            prop_assert!(two.apply(position, entry).is_empty());
+            prop_assert_eq!(one.snapshot(), two.snapshot());
+            for second in 0..40 {
+                if let Some((node, tenure)) = one.leases().holder(CLUSTER, T0.plus_us(second * 1_000_000)) {
+                    prop_assert_eq!(*holders.entry(tenure).or_insert(node), node, "two hold one right");
+                }
+            }
+        }
+        prop_assert!(SectorState::restore(SectorId(1), &one.snapshot()).is_err());
+    }
+
+    #[test]
+    fn leases_of_different_leads_never_overlap(grants in prop::collection::vec((1..4_u64, 0..20_i64), 1..30)) {
+        let mut table = LeaseTable::new();
+        let mut past: Vec<Lease> = Vec::new();
+        for (index, (lead, at)) in grants.into_iter().enumerate() {
+            let after = table.fencing(CLUSTER);
+            if let Ok(lease) = table.grant(FencingToken::new(1, index as u64 + 1), grant(lead, 0, T0.plus_us(at * 1_000_000), after)) {
+                let overlaps = past.last().is_some_and(|old| old.lead != lease.lead && old.until > lease.from);
+                prop_assert!(!overlaps);
+                past.push(lease);
+            }
+        }
+    }
+}
+
+#[test]
+fn mesh_sends_at_most_one_summary_per_second() {
+    assert_eq!(summary_period_us(0), SUMMARY_EVERY_US);
+    assert_eq!(summary_period_us(10), SUMMARY_EVERY_US, "a small mesh hears of each sector every 10 s");
+    for sectors in [50, 100, 1_000] {
+        let per_second = sectors as f64 * 1e6 / summary_period_us(sectors) as f64;
+        assert!((0.9..=1.0).contains(&per_second), "{sectors}: {per_second}");
+    }
+}

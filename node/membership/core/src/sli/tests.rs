@@ -1,0 +1,113 @@
+use mesh30k_ledger::types::NodeId;
+
+use mesh30k_arrival_core::event::{Event, EventKind, Reach, StateCounts, Strategy, Tally};
+use mesh30k_types::time::TimeUs;
+
+use super::*;
+
+const HOUR_S: i64 = 3_600;
+const HOURS: Window = Window::Each(Granularity::Hour);
+const DAYS: Window = Window::Each(Granularity::Day);
+
+/// Returns the time `seconds` after a fixed midnight.
+fn at(seconds: i64) -> TimeUs {
+    TimeUs((20_000 * 24 * HOUR_S + seconds) * 1_000_000)
+}
+
+fn cascade(target_s: i64) -> Event {
+    EventKind::Cascade.event(Strategy::Hold, at(target_s), Vec::new(), &[1; 32])
+}
+
+/// Builds an outcome for 100 agents. Of these, 90 released (80 within the window) and 3 were in conflict.
+fn outcome(event: &Event) -> Option<EventOutcome> {
+    let mut tally = Tally { estimated: 80, timed: 90, predicted: 45, ..Tally::default() };
+    tally.classes[0] = StateCounts { enrolled: 100, released: 90, conflict: 3, transit: 7, ..StateCounts::default() };
+    DispatchedEvent::new(event, at(0))?.outcome(event.target, &tally)
+}
+
+fn values(counts: &Counts) -> [Option<u64>; 8] {
+    Sli::ALL.map(|figure| figure.read(counts).map(|(value, _)| value))
+}
+
+#[test]
+fn empty_counts_give_none_and_rounding_is_pessimistic() {
+    assert_eq!(values(&Counts::default()), [None; 8]);
+    let (arrival, conflicts) = (Share { part: 9_999_999, whole: 10_000_000 }, Share { part: 1, whole: 10_000_000 });
+    let read = values(&Counts { arrival, conflicts, ..Counts::default() });
+    assert_eq!((read[1], read[3]), (Some(999_999), Some(1)));
+}
+
+#[test]
+fn event_counts_only_towards_applicable_slis() {
+    let read = |event: Event| values(&outcome(&event).unwrap().counts);
+    assert_eq!(read(cascade(1)), [Some(0), Some(800_000), Some(500_000), Some(30_000), None, Some(1_000), None, None]);
+    assert_eq!(read(Event { strategy: Strategy::AtOnce, ..cascade(1) })[1], None, "no instant, no window");
+    assert_eq!(read(Event { strategy: Strategy::Throw, ..cascade(1) })[1], None);
+    assert_eq!(read(cascade(60))[5], None, "scheduled, not slow");
+    assert!(outcome(&Event { reach: Reach::Clusters, ..cascade(1) }).is_none());
+}
+
+#[test]
+fn cascade_latency_ends_at_the_quorum_but_shares_come_from_the_summary() {
+    let tally = |released| {
+        let mut tally = Tally { estimated: released, ..Tally::default() };
+        tally.classes[0] = StateCounts { enrolled: 100, released, transit: 100 - released, ..StateCounts::default() };
+        tally
+    };
+    let mut event = DispatchedEvent::new(&cascade(1), at(0)).unwrap();
+    for (ms, released) in [(900, 94), (1_000, 95), (1_100, 97)] {
+        event.on_progress(at(0).plus_us(ms * 1_000), &tally(released));
+    }
+    let read = values(&event.outcome(at(2), &tally(99)).unwrap().counts);
+    assert_eq!((read[1], read[5]), (Some(990_000), Some(1_000)));
+}
+
+#[test]
+fn old_periods_are_evicted() {
+    let mut book = SliHistory::default();
+    (0..40 * 24).for_each(|hour| book.on_event(at(hour * HOUR_S), outcome(&cascade(1)).unwrap()));
+    let events = |day: i64, window| book.excerpt(at(day * 24 * HOUR_S - 1), window).total.quorum.whole;
+    assert_eq!([events(40, Window::Total), events(40, HOURS), events(40, DAYS)], [24, 24, 720]);
+    assert_eq!([events(41, HOURS), events(41, DAYS)], [0, 696]);
+    assert_eq!([events(39, HOURS), events(10, DAYS)], [0, 0], "not kept");
+}
+
+#[test]
+fn coordinator_outage_is_split_across_hours() {
+    let mut book = SliHistory::default();
+    book.on_takeover(at(HOUR_S + 10), at(-20), 3);
+    let excerpt = book.excerpt(at(HOUR_S + 10), HOURS);
+    let lost: Vec<_> = excerpt.periods.values().map(|counts| counts.availability).collect();
+    assert_eq!(lost, [60_000, 10_800_000, 30_000].map(|whole| Share { part: 0, whole }));
+    let mut quick = SliHistory::default();
+    quick.on_takeover(at(1), at(6), 3);
+    let read = values(&quick.excerpt(at(1), HOURS).total);
+    assert_eq!((read[4], read[7]), (None, Some(1_000)), "the leases held");
+}
+
+#[test]
+fn host_recovery_counts_returns_but_not_removals() {
+    let census = |part, hosts: &[(u64, Option<i64>)]| AvailabilitySample {
+        agents: Share { part, whole: 4 },
+        hosts: hosts.iter().map(|(host, since)| (NodeId(*host), since.map(at))).collect(),
+    };
+    let mut meter = UptimeMeter::new(at(0));
+    let first = meter.count(at(5), &census(1, &[(1, Some(-40)), (2, Some(-40))]));
+    assert_eq!(first.availability, Share { part: 5_000, whole: 20_000 });
+    let second = meter.count(at(60), &census(4, &[(1, None)]));
+    let (ms, recoveries) = Sli::HostRecovery.read(&second).unwrap();
+    assert!(recoveries == 1 && ms.abs_diff(100_000) < 1_600, "{second:?}");
+    assert_eq!(second.availability.whole, 60_000, "it does not vouch for the time it slept");
+}
+
+#[test]
+fn merge_sums_sectors_and_ignores_future_data() {
+    let mut sum = SliExcerpt::default();
+    for second in [1, 2, 1, 2, 2 * HOUR_S] {
+        let mut book = SliHistory::default();
+        book.on_event(at(second), outcome(&cascade(second)).unwrap());
+        sum.merge(at(9), HOURS, book.excerpt(at(second), HOURS));
+    }
+    assert_eq!(sum.periods.values().map(|counts| counts.quorum.whole).collect::<Vec<_>>(), [4]);
+    assert_eq!(sum.last_event.map(|event| (event.target, event.enrolled)), Some((at(2), 200)));
+}

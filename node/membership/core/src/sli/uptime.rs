@@ -1,0 +1,78 @@
+//! Agent availability and host recovery time, sampled from the registry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::time::TimeUs;
+
+use super::counts::{Counts, Share, millis};
+use crate::agent_state::AgentState;
+use crate::registry::{Capabilities, SectorView};
+
+/// Maximum time span of one sample. The cap prevents a suspended coordinator from reporting availability for time that
+/// it did not observe.
+const SAMPLE_SPAN_MAX_US: i64 = 15_000_000;
+
+/// A snapshot of which agents and hosts in a sector are available.
+#[derive(Clone, Debug, Default)]
+pub struct AvailabilitySample {
+    /// Ratio of available agents to agents that should be available.
+    pub agents: Share,
+    /// Maps each host to the time of its last heartbeat if it is down, or to `None` if it is up.
+    pub hosts: BTreeMap<NodeId, Option<TimeUs>>,
+}
+
+impl AvailabilitySample {
+    /// Takes a sample from the registry. Hosts in `down` also count as unavailable, because probes detect a failure
+    /// before the registry's timeout does.
+    ///
+    /// Frozen agents are excluded, because they are idle on purpose. So are attached agents that have no program
+    /// connected.
+    #[must_use]
+    pub fn of(view: &SectorView, down: &BTreeSet<NodeId>, now: TimeUs) -> Self {
+        let mut agents = Share::default();
+        for record in view.iter() {
+            let is_vacant = record.capabilities.contains(Capabilities::ATTACHED) && record.name.is_none();
+            let state = view.state(record, now);
+            if !is_vacant && state != AgentState::Frozen {
+                let works = matches!(state, AgentState::Active | AgentState::Degraded) && !down.contains(&record.host);
+                agents = Share::new(agents.part.saturating_add(works.into()), agents.whole.saturating_add(1));
+            }
+        }
+        let hosts = view.hosts().map(|(host, heard)| {
+            (host, (!heard.is_live(now) || down.contains(&host)).then_some(heard.last_heartbeat.wall))
+        });
+        Self { agents, hosts: hosts.collect() }
+    }
+}
+
+/// Converts the availability samples of one coordinator term into counts.
+#[derive(Debug)]
+pub struct UptimeMeter {
+    counted_until: TimeUs,
+    gone_since: BTreeMap<NodeId, TimeUs>,
+}
+
+impl UptimeMeter {
+    /// Creates a meter that starts at `now`.
+    #[must_use]
+    pub const fn new(now: TimeUs) -> Self {
+        Self { counted_until: now, gone_since: BTreeMap::new() }
+    }
+
+    /// Returns the counts for the time since the previous sample.
+    pub fn count(&mut self, now: TimeUs, census: &AvailabilitySample) -> Counts {
+        let span_ms = millis(now.since_us(self.counted_until).min(SAMPLE_SPAN_MAX_US));
+        let Share { part, whole } = census.agents;
+        let availability = Share::new(part.saturating_mul(span_ms), whole.saturating_mul(span_ms));
+        let mut counts = Counts { availability, ..Counts::default() };
+        for (host, since) in &self.gone_since {
+            if census.hosts.get(host).is_some_and(Option::is_none) {
+                counts.host_recovery_ms.add(millis(now.since_us(*since)));
+            }
+        }
+        self.counted_until = now;
+        self.gone_since = census.hosts.iter().filter_map(|(host, since)| Some((*host, (*since)?))).collect();
+        counts
+    }
+}

@@ -1,0 +1,310 @@
+//! Transport for mesh messages: wraps them in envelopes and sends them on the "control" lane or on gossip topics.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use bytes::Bytes;
+use mesh30k_keys::host_keys::ActiveHostKey;
+use mesh30k_ledger::codec::{CodecError, decode, encode};
+use mesh30k_ledger::keys::{PublicKey, SecretKey};
+use mesh30k_ledger::signing::{ChainContext, Domain};
+use mesh30k_ledger::types::NodeId;
+use mesh30k_p2p::{Control, MAX_GOSSIP_BYTES, NotifyError, RequestError};
+use mesh30k_runtime::lanes;
+use mesh30k_runtime::roster::SharedRoster;
+use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_types::time::TimeUs;
+use mesh30k_types::wire::{Envelope, EnvelopeCodec, Hlc, MAX_BODY_BYTES, WireError};
+use tokio::sync::mpsc;
+
+use super::clock::MeshClock;
+use super::{ControlAnswer, ControlMessage, ControlNotice, ControlRequest, SectorGossip};
+use crate::event_log::EventLog;
+
+/// Capacity of the loopback queue, which holds this node's notices (one-way messages) to itself.
+const LOCAL_INBOX: usize = 1_024;
+/// Time to live of a notice.
+const NOTICE_TTL_US: i64 = 10_000_000;
+/// Time to live of requests and responses, which is unlimited. Only the stream timeout applies. Otherwise the clock
+/// requests of a node with a wrong clock would be rejected as expired.
+pub(crate) const UNTIL_ANSWERED_US: i64 = i64::MAX;
+/// Time to live of a gossip message.
+const GOSSIP_TTL_US: i64 = 30_000_000;
+
+/// An error from a control request.
+#[derive(Debug, thiserror::Error)]
+pub enum ControlRequestError {
+    /// The node is not registered in this node's ledger.
+    #[error("node {node} is not registered in the local ledger")]
+    Unknown { node: NodeId },
+    /// The request failed in the network layer.
+    #[error("request to node {node} failed")]
+    Network {
+        node: NodeId,
+        #[source]
+        source: RequestError,
+    },
+    /// The response was invalid.
+    #[error("node {node} sent an invalid response")]
+    Malformed {
+        node: NodeId,
+        /// The decoding error.
+        #[source]
+        source: DecodeError,
+    },
+    /// The node refused the request.
+    #[error("node {node} refused the request: {reason}")]
+    Refused { node: NodeId, reason: String },
+}
+
+/// An error from decoding a message.
+#[derive(Debug, thiserror::Error)]
+pub enum DecodeError {
+    /// The envelope was rejected.
+    #[error("invalid envelope")]
+    Wire(#[from] WireError),
+    #[error("message body is not canonically encoded")]
+    Body(#[from] CodecError),
+    /// The message type is not valid in this context.
+    #[error("unexpected message type")]
+    Unexpected,
+}
+
+/// Receiver for loopback notices, read by the dispatcher.
+pub(crate) type LocalInbox = mpsc::Receiver<(NodeId, ControlNotice)>;
+
+struct Inner {
+    me: NodeId,
+    context: ChainContext,
+    key: ActiveHostKey,
+    control: Control,
+    roster: SharedRoster,
+    clock: MeshClock,
+    sealer: Mutex<EnvelopeCodec>,
+    local: mpsc::Sender<(NodeId, ControlNotice)>,
+    journal: EventLog,
+    metrics: Metrics,
+}
+
+/// Encodes and sends mesh messages, and decodes and validates received ones. Clones share the same state.
+#[derive(Clone)]
+pub struct MeshTransport(Arc<Inner>);
+
+/// Dependencies of a [`MeshTransport`].
+pub(crate) struct MeshTransportParts {
+    pub(crate) me: NodeId,
+    pub(crate) context: ChainContext,
+    pub(crate) key: ActiveHostKey,
+    pub(crate) control: Control,
+    pub(crate) roster: SharedRoster,
+    pub(crate) metrics: Metrics,
+}
+
+impl MeshTransport {
+    /// Creates the transport and the receiver for its loopback notices.
+    pub(crate) fn new(parts: MeshTransportParts) -> (Self, LocalInbox) {
+        let (local, inbox) = mpsc::channel(LOCAL_INBOX);
+        let mut seed = [0_u8; 4];
+        // If the random source fails, the seed for message ids is 0. The ids still increase with time.
+        let _ = getrandom::fill(&mut seed);
+        let sealer = EnvelopeCodec::new(&parts.context, parts.me, u32::from_le_bytes(seed));
+        let inner = Inner {
+            me: parts.me,
+            context: parts.context,
+            key: parts.key,
+            control: parts.control,
+            roster: parts.roster,
+            clock: MeshClock::default(),
+            sealer: Mutex::new(sealer),
+            local,
+            journal: EventLog::new(parts.metrics.clone()),
+            metrics: parts.metrics,
+        };
+        (Self(Arc::new(inner)), inbox)
+    }
+
+    #[must_use]
+    pub fn me(&self) -> NodeId {
+        self.0.me
+    }
+
+    #[must_use]
+    pub fn context(&self) -> &ChainContext {
+        &self.0.context
+    }
+
+    #[must_use]
+    pub fn clock(&self) -> &MeshClock {
+        &self.0.clock
+    }
+
+    /// Returns the current mesh time.
+    #[must_use]
+    pub fn now(&self) -> TimeUs {
+        self.0.clock.now()
+    }
+
+    #[must_use]
+    pub fn roster(&self) -> &SharedRoster {
+        &self.0.roster
+    }
+
+    /// Returns the network handle.
+    #[must_use]
+    pub fn control(&self) -> &Control {
+        &self.0.control
+    }
+
+    /// Returns the node's metrics.
+    #[must_use]
+    pub fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
+    #[must_use]
+    pub fn journal(&self) -> &EventLog {
+        &self.0.journal
+    }
+
+    /// Returns the host key, which signs heartbeat batches and gossip.
+    pub fn key(&self) -> Arc<SecretKey> {
+        self.0.key.get()
+    }
+
+    /// Returns a host's public key from the ledger.
+    #[must_use]
+    pub fn host_key(&self, node: NodeId) -> Option<PublicKey> {
+        self.0.roster.load().nodes.get(&node).map(|known| known.record.host_key)
+    }
+
+    /// Returns whether `node` is this node or is currently connected.
+    #[must_use]
+    pub fn reaches(&self, node: NodeId) -> bool {
+        node == self.0.me || self.0.roster.load().peer_of(node).is_some_and(|peer| self.0.control.is_connected(&peer))
+    }
+
+    /// Returns a hybrid logical clock timestamp for a local event.
+    #[must_use]
+    pub fn stamp(&self) -> Hlc {
+        self.sealer().stamp(self.now())
+    }
+
+    /// Sends a notice to `target`, which may be this node, without blocking.
+    ///
+    /// A notice that cannot be queued is dropped and counted in metrics.
+    pub fn notify(&self, target: NodeId, notice: ControlNotice) {
+        if target == self.0.me {
+            if self.0.local.try_send((target, notice)).is_err() {
+                self.0.metrics.count_drops("control-local", 1);
+            }
+            return;
+        }
+        let Some(peer) = self.0.roster.load().peer_of(target) else { return };
+        let Some(bytes) = self.seal(&ControlMessage::Notice(notice), NOTICE_TTL_US) else { return };
+        match self.0.control.notify(peer, lanes::CONTROL, bytes) {
+            Ok(()) | Err(NotifyError::Closed) => {}
+            Err(error) => {
+                self.0.metrics.count_drops("control", 1);
+                tracing::debug!(%error, %target, "dropped control notice");
+            }
+        }
+    }
+
+    /// Sends a request to another node and waits for the response.
+    ///
+    /// # Errors
+    /// Returns [`ControlRequestError`] if the node is unknown or unreachable, refuses the request or sends an invalid response.
+    pub async fn ask(
+        &self,
+        node: NodeId,
+        question: ControlRequest,
+        timeout: Duration,
+    ) -> Result<ControlAnswer, ControlRequestError> {
+        let peer = self.0.roster.load().peer_of(node).ok_or(ControlRequestError::Unknown { node })?;
+        let bytes = self.seal(&ControlMessage::Request(question), UNTIL_ANSWERED_US).unwrap_or_default();
+        let answer = self.0.control.request(peer, lanes::CONTROL, bytes, timeout).await;
+        let answer = answer.map_err(|source| ControlRequestError::Network { node, source })?;
+        match self.open(&answer).map_err(|source| ControlRequestError::Malformed { node, source })? {
+            ControlMessage::Answer(ControlAnswer::Refused(reason)) => {
+                Err(ControlRequestError::Refused { node, reason })
+            }
+            ControlMessage::Answer(answer) => Ok(answer),
+            ControlMessage::Notice(_) | ControlMessage::Request(_) => {
+                Err(ControlRequestError::Malformed { node, source: DecodeError::Unexpected })
+            }
+        }
+    }
+
+    /// Encodes a message in an envelope. Returns `None` if it exceeds the size limit.
+    pub(crate) fn seal(&self, message: &impl BorshSerialize, ttl_us: i64) -> Option<Bytes> {
+        let body = encode(message);
+        if body.len() > MAX_BODY_BYTES {
+            self.0.metrics.count_drops("control-too-large", 1);
+            return None;
+        }
+        self.envelope(body, ttl_us).encode().ok().map(Bytes::from)
+    }
+
+    /// Encodes a request or response for a lane other than "control".
+    pub fn encode_exchange(&self, message: &impl BorshSerialize) -> Option<Bytes> {
+        self.seal(message, UNTIL_ANSWERED_US)
+    }
+
+    /// Decodes a message received on the "control" lane.
+    ///
+    /// # Errors
+    /// Returns [`DecodeError`] if the envelope or body is invalid.
+    pub(crate) fn open(&self, bytes: &[u8]) -> Result<ControlMessage, DecodeError> {
+        self.decode_as(bytes)
+    }
+
+    /// Decodes a message of type `T` received on any lane.
+    pub fn decode_as<T: BorshDeserialize + BorshSerialize>(&self, bytes: &[u8]) -> Result<T, DecodeError> {
+        let envelope = self.checked(bytes)?;
+        Ok(decode(&envelope.body, MAX_BODY_BYTES)?)
+    }
+
+    /// Signs and publishes a coordinator's gossip message.
+    ///
+    /// A message that is too large for gossip is dropped. Subscribers detect the gap and fetch the data.
+    pub(crate) fn publish(&self, topic: &str, word: &SectorGossip) {
+        let envelope = self.envelope(encode(word), GOSSIP_TTL_US);
+        let signed = envelope.sign(Domain::Summary, &self.0.context, &self.key());
+        match signed.encode() {
+            Ok(bytes) if bytes.len() <= MAX_GOSSIP_BYTES => self.publish_bytes(topic, bytes),
+            _ => self.0.metrics.count_drops("gossip-too-large", 1),
+        }
+    }
+
+    /// Publishes raw bytes without blocking. If the queue is full, the message is dropped and counted in metrics.
+    pub(crate) fn publish_bytes(&self, topic: &str, bytes: Vec<u8>) {
+        if self.0.control.publish(topic, Bytes::from(bytes)).is_err() {
+            self.0.metrics.count_drops("gossip", 1);
+        }
+    }
+
+    /// Decodes a gossip message and returns it with the signer's key. The message names a coordinator. The caller must
+    /// check that the returned key is that coordinator's host key.
+    ///
+    /// # Errors
+    /// Returns [`DecodeError`] if the envelope, signature or body is invalid.
+    pub(crate) fn decode_gossip(&self, bytes: &[u8]) -> Result<(SectorGossip, PublicKey), DecodeError> {
+        let envelope = self.checked(bytes)?;
+        let signer = envelope.signer(Domain::Summary, &self.0.context)?;
+        Ok((decode(&envelope.body, MAX_BODY_BYTES)?, signer))
+    }
+
+    fn checked(&self, bytes: &[u8]) -> Result<Envelope, WireError> {
+        self.sealer().open(self.now(), bytes)
+    }
+
+    fn envelope(&self, body: Vec<u8>, ttl_us: i64) -> Envelope {
+        let now = self.now();
+        self.sealer().seal(now, now.plus_us(ttl_us), body)
+    }
+
+    fn sealer(&self) -> MutexGuard<'_, EnvelopeCodec> {
+        self.0.sealer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,167 @@
+//! Sector messages on the "control" lane and on the sector and summary topics. New enum variants must be appended.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::health::{BreakerCommand, SectorHealth};
+use mesh30k_membership_core::heartbeat::SignedHostBatch;
+use mesh30k_membership_core::lead::{SectorDelta, Tenure};
+use mesh30k_membership_core::registry::SectorSummary;
+use mesh30k_membership_core::sli::{SliExcerpt, Window};
+use mesh30k_types::command::SignedCommand;
+use mesh30k_types::time::TimeUs;
+
+/// A one-way message on the "control" lane.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ControlNotice {
+    /// A host's heartbeat batch, sent to its cluster lead or to the coordinator.
+    Batch {
+        /// The sector whose Raft group should commit the batch.
+        sector: SectorId,
+        batch: SignedHostBatch,
+    },
+    /// Heartbeat batches, forwarded by a cluster lead to the coordinator every second. An empty list is a keepalive.
+    Forward {
+        /// The cluster that the sender leads.
+        cluster: ClusterId,
+        /// The fencing token and role under which the sender leads the cluster.
+        tenure: Tenure,
+        /// The latest batch from each host since the previous forward.
+        batches: Vec<SignedHostBatch>,
+    },
+    /// A cluster lead has missed three heartbeats from a host.
+    Suspect {
+        /// The cluster that the sender leads.
+        cluster: ClusterId,
+        host: NodeId,
+    },
+    /// A suspected host is sending heartbeats again.
+    Cleared {
+        /// The cluster that the sender leads.
+        cluster: ClusterId,
+        host: NodeId,
+    },
+    /// The coordinator detected a gap and requests a full batch from the host.
+    AskFull {
+        sector: SectorId,
+        /// The host's latest committed sequence number.
+        newest: u64,
+    },
+}
+
+/// A request on the "control" lane.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ControlRequest {
+    /// Requests the mesh time. Only validators with a synchronised clock answer.
+    Clock,
+    /// Requests a sector's current coordinator.
+    WhoLeads(SectorId),
+    /// Requests a sector's changes after a log position. [`FencingToken::NONE`] requests the full state.
+    Delta {
+        sector: SectorId,
+        /// The last log position applied by the requester.
+        after: FencingToken,
+    },
+    /// Asks the recipient to probe a host. If the recipient is that host, this is a ping.
+    Probe(NodeId),
+    /// Sends the requester's breaker commands and requests the recipient's.
+    BreakerOrders(Vec<SignedCommand<BreakerCommand>>),
+    /// Requests the recipient's SLI history from its time as coordinator of a sector.
+    Slis { sector: SectorId, window: Window },
+    /// Requests the recipient's software version.
+    Version,
+}
+
+/// A response on the "control" lane.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ControlAnswer {
+    /// The validator's receive and send timestamps, in mesh time.
+    Clock {
+        /// The time at which the request arrived.
+        received: TimeUs,
+        /// The time at which the response was sent.
+        answered: TimeUs,
+    },
+    /// The coordinator known to the responder.
+    Leads(Option<Coordinator>),
+    /// A sector's changes and its coordinator.
+    Delta {
+        delta: SectorDelta,
+        /// Whether the delta was truncated. If so, request the changes after its end position.
+        has_more: bool,
+        /// The coordinator known to the responder.
+        coordinator: Option<Coordinator>,
+    },
+    /// The request was refused for the given reason.
+    Refused(String),
+    /// Whether the probed host answered.
+    Reached(bool),
+    BreakerOrders(Vec<SignedCommand<BreakerCommand>>),
+    Slis(Box<SliExcerpt>),
+    Version(String),
+}
+
+/// A message on the "control" lane.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ControlMessage {
+    /// A one-way message.
+    Notice(ControlNotice),
+    /// A message that expects a response.
+    Request(ControlRequest),
+    Answer(ControlAnswer),
+}
+
+/// The leader of a sector's Raft group in a given term. A higher term supersedes a lower one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct Coordinator {
+    /// The Raft term.
+    pub term: u64,
+    pub node: NodeId,
+}
+
+/// A coordinator's gossip message. Its envelope is signed in the summary signature domain.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum SectorGossip {
+    /// Announces a new coordinator right after an election.
+    Leads {
+        sector: SectorId,
+        /// The signer and its term.
+        coordinator: Coordinator,
+    },
+    /// The sector's status, sent every 10 s.
+    Summary {
+        /// The signer and its term.
+        coordinator: Coordinator,
+        summary: SectorSummary,
+        /// `None` if the coordinator has not evaluated the sector's health yet.
+        health: Option<Box<SectorHealth>>,
+    },
+    /// An incremental update of the sector's state.
+    Delta {
+        /// The signer and its term.
+        coordinator: Coordinator,
+        /// The changes.
+        delta: SectorDelta,
+    },
+}
+
+impl SectorGossip {
+    #[must_use]
+    pub const fn sector(&self) -> SectorId {
+        match self {
+            Self::Leads { sector, .. } => *sector,
+            Self::Summary { summary, .. } => summary.sector,
+            Self::Delta { delta, .. } => delta.sector,
+        }
+    }
+
+    /// Returns the coordinator that sent the message.
+    #[must_use]
+    pub const fn coordinator(&self) -> Coordinator {
+        match self {
+            Self::Leads { coordinator, .. } | Self::Summary { coordinator, .. } | Self::Delta { coordinator, .. } => {
+                *coordinator
+            }
+        }
+    }
+}

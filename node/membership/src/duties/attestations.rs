@@ -1,0 +1,165 @@
+//! Scheduling of sector attestations.
+//!
+//! Once per period, each voter attests its sector's registry root and conflict log head on the ledger.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::features::topology::{SectorAttestationRecord, SectorDigests};
+use mesh30k_ledger::operation::AttestSector;
+use mesh30k_ledger::types::{Hash, NodeId, SectorId, TimeMs, period_of};
+use mesh30k_membership_core::lead::{PeriodDigest, end_of_period};
+
+use super::retry::RetryState;
+
+/// Delay after the end of a period, so that all voters have applied its last entries.
+pub(super) const SETTLE_MS: u64 = 60_000;
+/// Maximum additional jitter per voter, so that the mesh's voters do not all submit at once.
+pub(super) const JITTER_MS: u64 = 3_600_000;
+/// Maximum jitter for a voter that was down at its scheduled time. Jitter is still needed because many voters may
+/// restart together.
+pub(super) const LATE_JITTER_MS: u64 = 60_000;
+
+/// The ledger and sector state needed to schedule an attestation.
+pub(super) trait AttestationView {
+    /// Returns the attestations for a sector and period.
+    fn words(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord>;
+    /// Returns the sector's hosts and agentless voters that have been absent for several hours.
+    fn away(&self, sector: SectorId) -> BTreeSet<NodeId>;
+    /// Returns whether the node can pay the fee for the attestation `anchor`.
+    fn can_pay(&self, anchor: &AttestSector) -> bool;
+}
+
+#[derive(Debug)]
+struct AttestationJob {
+    anchor: AttestSector,
+    progress: RetryState,
+    /// The registry root and conflict log head, as attested by a majority of the sector's voters.
+    anchored: Option<SectorDigests>,
+    own_attestation: Option<SectorDigests>,
+}
+
+/// Tracks the attestation for the last period in each sector where this node votes.
+#[derive(Debug)]
+pub(super) struct AttestationScheduler {
+    me: NodeId,
+    words: BTreeMap<SectorId, Option<AttestationJob>>,
+    last_done: BTreeMap<SectorId, TimeMs>,
+}
+
+impl AttestationScheduler {
+    pub(super) const fn new(me: NodeId) -> Self {
+        Self { me, words: BTreeMap::new(), last_done: BTreeMap::new() }
+    }
+
+    /// Returns the period to attest, which is the last completed one.
+    pub(super) fn period(now: TimeMs) -> Option<u64> {
+        period_of(now).checked_sub(1)
+    }
+
+    /// Returns the attestations to submit now.
+    ///
+    /// `sealed` maps each sector in which this node votes to its digest for the last period.
+    pub(super) fn due(
+        &mut self,
+        now: TimeMs,
+        sealed: &BTreeMap<SectorId, Option<PeriodDigest>>,
+        view: &dyn AttestationView,
+    ) -> Vec<AttestSector> {
+        self.words.retain(|sector, _| sealed.contains_key(sector));
+        self.last_done.retain(|sector, _| sealed.contains_key(sector));
+        let mut due = Vec::new();
+        for (sector, seal) in sealed {
+            let fresh = seal.filter(|seal| Some(seal.period) == Self::period(now));
+            let kept = self.words.entry(*sector).or_default();
+            if kept.as_ref().map(|word| word.anchor.period) != fresh.map(|seal| seal.period) {
+                let me = self.me;
+                *kept = fresh.map(|seal| AttestationJob::new(*sector, seal, first_try(me, *sector, seal.period, now)));
+            }
+            let Some(word) = kept else { continue };
+            if word.settle(self.me, view) {
+                self.last_done.insert(*sector, now);
+            }
+            if word.progress.tries_now(now, || view.can_pay(&word.anchor)) {
+                due.push(AttestSector { away: view.away(*sector), ..word.anchor.clone() });
+            }
+        }
+        due
+    }
+
+    /// Counts the sectors in which the majority attestation differs from this node's digest.
+    pub(super) fn disagreements(&self) -> usize {
+        self.words.values().flatten().filter(|word| word.disagrees()).count()
+    }
+
+    /// Returns one status row per sector.
+    pub(super) fn rows(&self) -> Vec<BackgroundJobRow> {
+        let row = |(sector, word): (&SectorId, &Option<AttestationJob>)| {
+            let progress = word.as_ref().map(|word| word.progress);
+            BackgroundJobRow {
+                job: BackgroundJob::Attestation,
+                subject: format!("sector {sector}"),
+                state: progress.map_or(BackgroundJobState::Idle, |progress| progress.state),
+                last_done: self.last_done.get(sector).copied(),
+                next_at: progress.and_then(|progress| progress.next_at()),
+                note: word
+                    .as_ref()
+                    .map_or_else(|| "the sector has no digest for the last day yet".to_owned(), AttestationJob::note),
+            }
+        };
+        self.words.iter().map(row).collect()
+    }
+}
+
+impl AttestationJob {
+    const fn new(sector: SectorId, seal: PeriodDigest, first_try: TimeMs) -> Self {
+        let heads = SectorDigests { registry_root: seal.root, conflicts_head: seal.conflicts_head };
+        let anchor = AttestSector { sector, period: seal.period, heads, away: BTreeSet::new() };
+        Self { anchor, progress: RetryState::waiting(first_try), anchored: None, own_attestation: None }
+    }
+
+    /// Updates the status from the ledger. Returns `true` when this node's submitted attestation first appears there.
+    fn settle(&mut self, me: NodeId, view: &dyn AttestationView) -> bool {
+        if self.own_attestation.is_some() && self.anchored.is_some() {
+            return false;
+        }
+        let Some(record) = view.words(self.anchor.period, self.anchor.sector) else { return false };
+        self.anchored = record.anchored;
+        let before = self.own_attestation;
+        self.own_attestation = record.reports.get(&me).copied();
+        if self.own_attestation.is_some() {
+            self.progress.done();
+        }
+        before.is_none() && self.own_attestation.is_some() && self.progress.tries > 0
+    }
+
+    fn disagrees(&self) -> bool {
+        self.anchored.is_some_and(|anchored| anchored != self.anchor.heads)
+    }
+
+    fn note(&self) -> String {
+        let (period, root) = (self.anchor.period, self.anchor.heads.registry_root.short());
+        let anchored = match self.anchored {
+            None => "not attested by a majority yet".to_owned(),
+            Some(heads) if heads == self.anchor.heads => "anchored".to_owned(),
+            Some(heads) => format!("the other voters attested {}", heads.registry_root.short()),
+        };
+        format!("day {period}, root {root}: {anchored}")
+    }
+}
+
+/// Returns the time of a voter's first attempt: the end of the period plus a deterministic per-voter jitter.
+///
+/// If that time has already passed, the attempt is scheduled shortly after `now`, with a smaller jitter.
+fn first_try(me: NodeId, sector: SectorId, period: u64, now: TimeMs) -> TimeMs {
+    let seed = Hash::of(&encode(&(me, sector, period)));
+    let seed = u64::from_le_bytes(*seed.as_bytes().first_chunk::<8>().unwrap_or(&[0; 8]));
+    let spread = |span_ms: u64| seed.checked_rem(span_ms).unwrap_or(0);
+    let planned = end_of_period(period).plus_ms(SETTLE_MS.saturating_add(spread(JITTER_MS)));
+    // A voter that was down first needs time to learn which nodes are alive.
+    if planned < now { now.plus_ms(SETTLE_MS.saturating_add(spread(LATE_JITTER_MS))) } else { planned }
+}
+
+#[cfg(test)]
+mod tests;

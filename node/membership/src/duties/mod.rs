@@ -1,0 +1,22 @@
+//! Background jobs that submit routine ledger transactions, paid from the node's own account.
+//!
+//! There are three jobs:
+//!
+//! - Sector attestation: once per period, a voter attests its sector's registry root and conflict log head.
+//! - Carbon intensity: an oracle reports the carbon intensity of its power grid.
+//! - Key rotation: the keys of the host and its agents are replaced every 30 days.
+//!
+//! Each job has a sans-IO scheduler that decides what is due. One loop, started by [`start`], polls the schedulers and
+//! signs and submits the transactions. [`BackgroundJobHandle`] reports the progress of each job.
+//!
+//! Success is always read from the ledger, never from the response to a submission. Attempts use exponential backoff
+//! and are capped. A job that cannot pay its fee waits without using up attempts.
+
+mod absences;
+mod attestations;
+mod intensity;
+mod keys;
+mod retry;
+mod service;
+
+pub use service::{BackgroundJobHandle, BackgroundJobParts, start};

@@ -1,0 +1,286 @@
+//! The background job loop: submits the transactions that are due and publishes each job's progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState};
+use mesh30k_chain::LedgerHandle;
+use mesh30k_grid::GridHandle;
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::features::carbon::IntensityRecord;
+use mesh30k_ledger::features::governance::ElectedRole;
+use mesh30k_ledger::features::topology::SectorAttestationRecord;
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::operation::{AttestSector, Operation, RotateKey};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, NodeId, Region, SectorId, TimeMs};
+use mesh30k_membership_core::lead::PeriodDigest;
+use mesh30k_runtime::supervise::spawn_restarted;
+use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_runtime::{clock, shared_tick};
+use tokio_util::sync::CancellationToken;
+
+use super::absences::Absences;
+use super::attestations::{AttestationScheduler, AttestationView};
+use super::intensity::{IntensityScheduler, OracleSnapshot};
+use super::keys::{KeyRotationScheduler, LedgerKeys};
+use crate::sectors::{SectorHandle, away, voters};
+
+/// Polling interval. None of the jobs is urgent.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Dependencies of the background jobs.
+pub struct BackgroundJobParts {
+    pub me: NodeId,
+    /// The node's keys. The account key signs transactions, and the host and agent keys are rotated.
+    pub identity: Arc<NodeIdentity>,
+    pub ledger: LedgerHandle,
+    /// Gives access to the sectors in which the node votes.
+    pub sectors: SectorHandle,
+    /// The grid data source, if the node should report carbon intensity.
+    pub grid: Option<GridHandle>,
+    /// Prometheus metrics.
+    pub metrics: Metrics,
+    /// Stops the loop when cancelled.
+    pub stop: CancellationToken,
+}
+
+struct Schedulers {
+    anchors: AttestationScheduler,
+    intensity: Option<IntensityScheduler>,
+    keys: KeyRotationScheduler,
+}
+
+impl Schedulers {
+    fn new(parts: &BackgroundJobParts, account: AccountId) -> Self {
+        let intensity = parts.grid.as_ref().map(|grid| IntensityScheduler::new(account, grid.zone()));
+        Self { anchors: AttestationScheduler::new(parts.me), intensity, keys: KeyRotationScheduler::default() }
+    }
+}
+
+/// A handle for reading the status of this node's background jobs. Clones share the same state.
+#[derive(Clone)]
+pub struct BackgroundJobHandle(Arc<Mutex<Schedulers>>);
+
+impl BackgroundJobHandle {
+    /// Returns the status of every job.
+    #[must_use]
+    pub fn rows(&self) -> Vec<BackgroundJobRow> {
+        let schedulers = self.schedulers();
+        let intensity = schedulers.intensity.as_ref().map(IntensityScheduler::row);
+        schedulers.anchors.rows().into_iter().chain(intensity).chain(schedulers.keys.row()).collect()
+    }
+
+    fn schedulers(&self) -> MutexGuard<'_, Schedulers> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Starts the background jobs.
+#[must_use]
+pub fn start(parts: BackgroundJobParts) -> BackgroundJobHandle {
+    let key = parts.identity.account();
+    let account = KeyPolicy::single(key.public()).account();
+    let handle = BackgroundJobHandle(Arc::new(Mutex::new(Schedulers::new(&parts, account))));
+    let service =
+        Service { parts, key, account, handle: handle.clone(), absences: Absences::default(), was_unpaid: false };
+    spawn_restarted("duties", service, |service| Box::pin(service.run()));
+    handle
+}
+
+struct Service {
+    parts: BackgroundJobParts,
+    /// The key of the node's account.
+    key: SecretKey,
+    account: AccountId,
+    handle: BackgroundJobHandle,
+    absences: Absences,
+    was_unpaid: bool,
+}
+
+impl Service {
+    async fn run(&mut self) {
+        *self.handle.schedulers() = Schedulers::new(&self.parts, self.account);
+        let stop = self.parts.stop.clone();
+        loop {
+            self.check_co_voters();
+            for op in self.due(TimeMs(clock::wall_ms())) {
+                tokio::select! {
+                    () = stop.cancelled() => return,
+                    () = self.submit_operation(op) => {}
+                }
+            }
+            self.publish_status();
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = shared_tick::sleep(POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Records which other agentless voters are disconnected. Dials any that have been disconnected for a long time.
+    fn check_co_voters(&mut self) {
+        let (roster, post) = (self.parts.sectors.roster(), self.parts.sectors.post());
+        let is_agentless = |node: &NodeId| roster.nodes.get(node).is_some_and(|node| node.record.sector.is_none());
+        let fellows = roster.sectors_voted_in_by(self.parts.me).flat_map(|sector| voters(&roster, sector)).copied();
+        let missing = fellows.filter(|node| is_agentless(node) && !post.reaches(*node));
+        for peer in self.absences.note(clock::monotonic(), missing).into_iter().filter_map(|node| roster.peer_of(node))
+        {
+            // If the command queue is full, the next iteration retries.
+            let _ = post.control().connect(peer);
+        }
+    }
+
+    fn due(&self, now: TimeMs) -> Vec<(BackgroundJob, Operation)> {
+        let sealed = self.sealed(now);
+        let snapshot = self.snapshot(now);
+        let (ledger, key) = (&self.parts.ledger, &self.key);
+        let mut schedulers = self.handle.schedulers();
+        let mut due: Vec<_> = schedulers
+            .anchors
+            .due(now, &sealed, &View { ledger, sectors: &self.parts.sectors, absences: &self.absences, key })
+            .into_iter()
+            .map(|anchor| (BackgroundJob::Attestation, Operation::AttestSector(anchor)))
+            .collect();
+        if let (Some(book), Some(snapshot)) = (&mut schedulers.intensity, snapshot) {
+            let report = book.due(now, &snapshot, |report| ledger.can_pay(key, Operation::ReportIntensity(*report)));
+            due.extend(report.map(|report| (BackgroundJob::Intensity, Operation::ReportIntensity(report))));
+        }
+        let rotations = self.rotations(now, &mut schedulers.keys);
+        due.extend(rotations.into_iter().map(|op| (BackgroundJob::Keys, Operation::RotateKey(op))));
+        due
+    }
+
+    /// Returns the key rotations to submit, after creating a new key generation if one is due.
+    fn rotations(&self, now: TimeMs, book: &mut KeyRotationScheduler) -> Vec<RotateKey> {
+        let (roster, keys) = (self.parts.ledger.roster(), self.parts.identity.host_keys());
+        let Some(node) = roster.nodes.get(&self.parts.me) else { return Vec::new() };
+        let agents = roster.hosted_by(self.parts.me).map(|agent| (agent.id, agent.key)).collect();
+        let hosted = LedgerKeys { host: node.record.host_key, agents };
+        let newest = keys.reload().and_then(|()| {
+            let is_known = keys.host(&hosted.host).is_some();
+            if !book.needs_new_generation(now, &hosted, is_known) {
+                return Ok(keys.newest());
+            }
+            let renewed = keys.renew()?;
+            if !is_known {
+                book.answered(&hosted);
+            }
+            Ok(renewed)
+        });
+        match newest {
+            Ok(newest) => book.due(now, &newest, &hosted, |op| {
+                self.parts.ledger.can_pay(&self.key, Operation::RotateKey(op.clone()))
+            }),
+            Err(error) => {
+                tracing::error!(%error, "cannot rotate host and agent keys");
+                Vec::new()
+            }
+        }
+    }
+
+    /// Returns the last period's digest for each sector in which this node votes.
+    fn sealed(&self, now: TimeMs) -> BTreeMap<SectorId, Option<PeriodDigest>> {
+        let Some(period) = AttestationScheduler::period(now) else { return BTreeMap::new() };
+        let roster = self.parts.sectors.roster();
+        let voter_states = self.parts.sectors.voter_states().into_iter();
+        let voting = voter_states.filter(|(sector, _)| voters(&roster, *sector).contains(&self.parts.me));
+        voting.map(|(sector, voter_state)| (sector, voter_state.lock().state.seal(period))).collect()
+    }
+
+    /// Reads the grid data source and the ledger's oracle state. Returns `None` if there is no source or the ledger
+    /// cannot be read.
+    fn snapshot(&self, now: TimeMs) -> Option<OracleSnapshot> {
+        let grid = self.parts.grid.as_ref()?;
+        let region = grid.zone().parse::<Region>().ok();
+        let read = self.parts.ledger.read(|state| oracle(state, region, &self.account, now));
+        let (is_oracle, record, fresh_ms, reports_needed) = read.map_err(|error| unreadable(&error)).ok()?;
+        Some(OracleSnapshot { reading: grid.reading(now), is_oracle, record, fresh_ms, reports_needed })
+    }
+
+    async fn submit_operation(&self, (job, op): (BackgroundJob, Operation)) {
+        match self.parts.ledger.submit_own(&self.key, op) {
+            Ok(id) => {
+                self.parts.metrics.duties.count(job.as_str());
+                tracing::info!(job = job.as_str(), %id, "background job submitted a transaction");
+                self.parts.ledger.wait_own(&id).await;
+            }
+            Err(error) => {
+                tracing::info!(job = job.as_str(), %error, "transaction submission failed; will retry");
+            }
+        }
+    }
+
+    /// Updates the job metrics, and logs a warning once when the account cannot pay a fee.
+    fn publish_status(&mut self) {
+        let rows = self.handle.rows();
+        let metrics = &self.parts.metrics.duties;
+        let count = |state| rows.iter().filter(|row| row.state == state).count();
+        let (unpaid, given_up) = (count(BackgroundJobState::Unpaid), count(BackgroundJobState::Abandoned));
+        metrics.unpaid.set(i64::try_from(unpaid).unwrap_or(i64::MAX));
+        metrics.given_up.set(i64::try_from(given_up).unwrap_or(i64::MAX));
+        let disputed = self.handle.schedulers().anchors.disagreements();
+        metrics.anchors_disputed.set(i64::try_from(disputed).unwrap_or(i64::MAX));
+        for job in [BackgroundJob::Attestation, BackgroundJob::Intensity, BackgroundJob::Keys] {
+            let done = rows.iter().filter(|row| row.job == job).filter_map(|row| row.last_done).max();
+            if let Some(at) = done {
+                metrics.set_done(job.as_str(), at.0);
+            }
+        }
+        if unpaid > 0 && !self.was_unpaid {
+            let account = self.account;
+            tracing::warn!(%account, unpaid, "node account cannot pay the fees for background jobs; jobs are paused until it is funded");
+        }
+        self.was_unpaid = unpaid > 0;
+    }
+}
+
+type OracleLedgerState = (bool, Option<IntensityRecord>, u64, u64);
+
+fn oracle(
+    state: &dyn StateRead,
+    region: Option<Region>,
+    account: &AccountId,
+    now: TimeMs,
+) -> Result<OracleLedgerState, StateError> {
+    let term = query::role(state, ElectedRole::Oracle, account)?;
+    let is_locked_out = query::jail(state, account)?.is_some_and(|jail| jail.is_in_force(now));
+    let is_oracle = term.is_some_and(|term| now < term.until) && !is_locked_out;
+    let record = region.map(|region| query::reported_intensity(state, region)).transpose()?.flatten();
+    let fresh_ms = query::parameter(state, Parameter::OracleFreshMs)?;
+    Ok((is_oracle, record, fresh_ms, query::parameter(state, Parameter::OracleReports)?))
+}
+
+fn unreadable(error: &StateError) {
+    tracing::error!(%error, "cannot read the ledger");
+}
+
+/// Reads sector attestations from the ledger, and checks whether the account of `key` can pay for one.
+struct View<'a> {
+    ledger: &'a LedgerHandle,
+    sectors: &'a SectorHandle,
+    absences: &'a Absences,
+    key: &'a SecretKey,
+}
+
+impl AttestationView for View<'_> {
+    fn words(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord> {
+        let found = self.ledger.read(|state| query::anchor(state, period, sector));
+        found.map_err(|error| unreadable(&error)).ok().flatten()
+    }
+
+    fn away(&self, sector: SectorId) -> BTreeSet<NodeId> {
+        let (roster, now) = (self.sectors.roster(), clock::monotonic());
+        let mut nodes = away(&roster, &self.sectors.view(sector), self.sectors.now());
+        nodes.extend(voters(&roster, sector).iter().filter(|voter| self.absences.is_away(now, **voter)));
+        nodes
+    }
+
+    fn can_pay(&self, anchor: &AttestSector) -> bool {
+        self.ledger.can_pay(self.key, Operation::AttestSector(anchor.clone()))
+    }
+}

@@ -1,0 +1,331 @@
+//! Node registration: registers this node and its agents on the ledger, and keeps the record up to date.
+//!
+//! [`Registrar`] submits the transactions, based on the node's [`HostProfile`]. The ledger assigns the agents to
+//! sectors and clusters.
+//!
+//! 1. [`Registrar::join`] registers the node, and then its agents in batches. A validator pays the fee. In return the
+//!    node solves a proof-of-work puzzle, if the ledger requires one.
+//! 2. [`Registrar::keep`] then reports address changes. A new host may register only a few agents, so this method also
+//!    registers the remaining agents once that limit is lifted.
+//!
+//! Registration is idempotent: each attempt starts from the ledger's current state. Failed attempts are retried with
+//! exponential backoff, against a different validator each time.
+
+mod batch;
+mod proof_of_work;
+mod upkeep;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus, account_of};
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
+use mesh30k_ledger::operation::{ChangeAddresses, Operation, RegisterHost};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::transaction::Transaction;
+use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, NodeId, Region, TimeMs, Uftns};
+use mesh30k_p2p::{Control, PeerId};
+use mesh30k_runtime::{clock, lanes, shared_tick};
+use tokio_util::sync::CancellationToken;
+
+use self::batch::AgentBatch;
+use self::proof_of_work::ProofOfWork;
+use self::upkeep::{AddressWatch, Backoff};
+use crate::reachability::ReachabilityWatch;
+
+/// Finality timeout, after which a registration is resubmitted.
+const FINAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for asking a validator to pay the registration fee.
+const SPONSOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// Initial retry delay. It doubles after each failure, up to [`RETRY_PAUSE_MAX`].
+///
+/// Without backoff, a hundred nodes joining at once would send the validators 300 requests per second.
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3);
+/// Interval at which a registered node checks that its ledger record is up to date.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Validity period of a registration transaction.
+const VALIDITY_MS: u64 = 30_000;
+/// Maximum registration fee. The sponsoring validator pays it.
+const FEE_LIMIT: Uftns = Uftns::ftns(1);
+
+/// The information that a host registers on the ledger.
+#[derive(Clone, Debug)]
+pub struct HostProfile {
+    /// The identifier of the host's data store.
+    pub store_id: Hash,
+    /// The addresses at which other nodes can reach the host.
+    pub findings: ReachabilityWatch,
+    pub region: Region,
+    /// The class and capabilities of each agent, in registration order.
+    pub agents: Vec<(AgentClass, Capabilities)>,
+}
+
+/// This node's current registration on the ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Registration {
+    node: Option<NodeId>,
+    addresses: Vec<String>,
+    /// Number of agents from the [`HostProfile`] that are registered.
+    agents: usize,
+    /// Number of registered attached agents.
+    attached: usize,
+    /// Current ledger limit on the number of agents from the [`HostProfile`].
+    agents_max: usize,
+    nonce: u64,
+}
+
+/// The result of registering this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Joined {
+    pub node: NodeId,
+    /// Number of registered agents. It may be lower than configured, because a new node has an agent limit for its
+    /// first few days online.
+    pub agents: usize,
+}
+
+/// Registers this node and its agents on the ledger.
+pub struct Registrar {
+    ledger: LedgerHandle,
+    control: Control,
+    identity: Arc<NodeIdentity>,
+    profile: HostProfile,
+    batch: AgentBatch,
+    work: ProofOfWork,
+    attempt: usize,
+    addresses: AddressWatch,
+    more_agents: Backoff,
+}
+
+impl Registrar {
+    /// Creates a registrar for the node with this identity. Nothing is sent yet.
+    #[must_use]
+    pub fn new(ledger: LedgerHandle, control: Control, identity: Arc<NodeIdentity>, profile: HostProfile) -> Self {
+        let (batch, work) = (AgentBatch::default(), ProofOfWork::default());
+        let (addresses, more_agents) = (AddressWatch::default(), Backoff::default());
+        Self { ledger, control, identity, profile, batch, work, attempt: 0, addresses, more_agents }
+    }
+
+    /// Registers the node and as many of its profile's agents as the ledger allows, retrying until it succeeds.
+    ///
+    /// This is idempotent. `failed` is called with the reason for each failed attempt.
+    pub async fn join(&mut self, failed: impl Fn(String)) -> Joined {
+        let mut pause = RETRY_PAUSE;
+        loop {
+            match self.registration() {
+                Ok(Registration { node: Some(node), agents, agents_max, .. }) if agents >= self.wanted(agents_max) => {
+                    return Joined { node, agents };
+                }
+                Ok(registration) => match self.register(registration).await {
+                    Ok(()) => pause = RETRY_PAUSE,
+                    Err(reason) => {
+                        tracing::warn!(%reason, "registration failed; retrying");
+                        failed(reason);
+                        tokio::time::sleep(pause).await;
+                        pause = pause.saturating_mul(2).min(RETRY_PAUSE_MAX);
+                    }
+                },
+                Err(error) => {
+                    tracing::error!(%error, "cannot read this node's registration from the ledger");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Keeps the node's ledger record up to date until `stop` is cancelled.
+    pub async fn keep(&mut self, stop: &CancellationToken) {
+        while !stop.is_cancelled() {
+            if let Err(reason) = self.reconcile().await {
+                tracing::warn!(%reason, "failed to update this node's ledger record; will retry");
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = shared_tick::sleep(POLL_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Registers one agent in addition to those in the profile.
+    pub async fn add_agent(&mut self, class: AgentClass, capabilities: Capabilities) -> Result<(), String> {
+        let known = self.registration().map_err(|error| error.to_string())?;
+        let hosted = known.agents.saturating_add(known.attached);
+        if known.agents >= known.agents_max {
+            return Err(format!(
+                "this node has {hosted} agents, the limit until it has served for {PROVEN_DAYS} days; detach \
+                 an agent with the same skill"
+            ));
+        }
+        let key = self.identity.host_keys().newest().agent(u32::try_from(hosted).unwrap_or(u32::MAX)).public();
+        let agents = vec![AgentRegistration { key, class, capabilities }];
+        self.submit_operation(known, Operation::RegisterHost(RegisterHost { node: None, agents })).await
+    }
+
+    async fn reconcile(&mut self) -> Result<(), String> {
+        let (known, now) = (self.registration().map_err(|error| error.to_string())?, clock::monotonic());
+        // Do not withdraw an unreachable validator's addresses. That would not help, because only its operator can
+        // restore connectivity.
+        let present = self.present_addresses().filter(|at| !at.is_empty() || !self.ledger.chain_status().is_validator);
+        if let Some(addresses) = present.and_then(|present| self.addresses.due(now, &known.addresses, &present)) {
+            tracing::info!(?addresses, "addresses changed; updating the ledger");
+            self.submit_operation(known, Operation::ChangeAddresses(ChangeAddresses { addresses })).await
+        } else if known.agents < self.wanted(known.agents_max) && self.more_agents.allows(now) {
+            self.register(known).await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the number of profile agents to register, capped at `agents_max`.
+    fn wanted(&self, agents_max: usize) -> usize {
+        self.profile.agents.len().min(agents_max)
+    }
+
+    /// Returns the node's current addresses, or `None` until a validator has tried to dial it.
+    fn present_addresses(&self) -> Option<Vec<String>> {
+        self.profile.findings.borrow().as_ref().map(|finding| finding.addresses.clone())
+    }
+
+    fn account(&self) -> AccountId {
+        account_of(&self.identity)
+    }
+
+    fn registration(&self) -> Result<Registration, StateError> {
+        let (account, roster) = (self.account(), self.ledger.roster());
+        self.ledger.read(|state| {
+            let node = query::node_of_account(state, &account)?;
+            let record = node.map(|node| query::node(state, node)).transpose()?.flatten();
+            let nonce = query::next_nonce(state, &account)?;
+            let limit = query::parameter(state, Parameter::NewHostAgents)?;
+            let is_free = limit == 0 || record.as_ref().is_some_and(|record| record.service.is_proven());
+            let agents_max = if is_free { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
+            let (mut agents, mut attached) = (0, 0);
+            for id in record.iter().flat_map(|record| &record.agents).flat_map(|range| range.iter()) {
+                // The roster is faster to query, but may be one block behind.
+                let agent = roster.agents.get(&id).map_or_else(|| query::agent(state, id), |agent| Ok(Some(*agent)))?;
+                if agent.is_some_and(|agent| agent.capabilities.contains(Capabilities::ATTACHED)) {
+                    attached += 1;
+                } else {
+                    agents += 1;
+                }
+            }
+            let agents_max = agents_max.saturating_sub(attached);
+            let addresses = record
+                .filter(|it| it.service.is_reachable && !it.must_resubmit_addresses())
+                .map(|it| it.addresses)
+                .unwrap_or_default();
+            Ok(Registration { node, addresses, agents, attached, agents_max, nonce })
+        })
+    }
+
+    async fn register(&mut self, registration: Registration) -> Result<(), String> {
+        if registration.node.is_none() {
+            let found = tokio::time::timeout(SPONSOR_TIMEOUT, self.profile.findings.wait_for(Option::is_some));
+            found.await.map(drop).map_err(|_| "no validator is connected yet")?;
+        }
+        let transport = self.identity.transport_key();
+        let node = registration.node.is_none().then(|| {
+            let node = NodeRegistration {
+                transport_key: transport.public().0.to_vec(),
+                host_key: self.identity.host_keys().newest().host().public(),
+                store_id: self.profile.store_id,
+                addresses: self.present_addresses().into_iter().flatten().take(MAX_ADDRESSES).collect(),
+                region: self.profile.region,
+            };
+            node.sign(&self.ledger.context(), &self.account(), &transport)
+        });
+        let kinds = self.profile.agents.get(..self.wanted(registration.agents_max)).unwrap_or_default();
+        let agents = self.batch.after(registration.agents, registration.attached, &self.identity, kinds);
+        self.submit_operation(registration, Operation::RegisterHost(RegisterHost { node, agents })).await
+    }
+
+    /// Submits an operation and waits for its result. A validator pays its own fee. Any other node asks the validators
+    /// in turn to pay the fee for it.
+    async fn submit_operation(&mut self, registration: Registration, op: Operation) -> Result<(), String> {
+        let nonce = registration.nonce;
+        let transaction = |ledger: &LedgerHandle, account| {
+            let valid_until = TimeMs(clock::wall_ms().saturating_add(VALIDITY_MS));
+            Transaction::new(&ledger.context(), account, nonce, valid_until, FEE_LIMIT, op)
+        };
+        let (account, key) = (self.account(), self.identity.account());
+        let id = if self.ledger.chain_status().is_validator {
+            let tx = transaction(&self.ledger, account);
+            self.ledger.submit(tx.sign(&[&key])).map_err(|error| error.to_string())?
+        } else {
+            let (peer, sponsor) = self.next_sponsor().ok_or("no validator is connected yet")?;
+            let solution = self.work.solution(&self.ledger, account, nonce).await?;
+            let tx = Transaction { sponsor: Some(sponsor), ..transaction(&self.ledger, account) };
+            self.ask(peer, SponsorRequest { signed: Box::new(tx.sign(&[&key])), solution }).await?
+        };
+        match self.settled(registration, &id).await.map_err(|error| error.to_string())? {
+            None => Ok(()),
+            Some(TxStatus::Final(_, outcome)) => match outcome.rejection() {
+                None => Ok(()),
+                Some(rejection) => Err(rejection.to_string()),
+            },
+            Some(other) => Err(format!("the registration is still {other:?} after {} s", FINAL_TIMEOUT.as_secs())),
+        }
+    }
+
+    /// Waits for the status of a registration transaction.
+    ///
+    /// Returns `None` if the ledger record changed but the transaction was never seen. This happens after installing a
+    /// snapshot, because snapshots contain no transactions.
+    async fn settled(&self, before: Registration, id: &Hash) -> Result<Option<TxStatus>, StateError> {
+        let mut finals = self.ledger.finals();
+        let wait = async {
+            loop {
+                finals.borrow_and_update();
+                let status = self.ledger.status_of(id)?;
+                let is_final = matches!(status, TxStatus::Final(..));
+                if !is_final && self.registration()? != before {
+                    return Ok(None);
+                }
+                if is_final || finals.changed().await.is_err() {
+                    return Ok(Some(status));
+                }
+            }
+        };
+        match tokio::time::timeout(FINAL_TIMEOUT, wait).await {
+            Ok(settled) => settled,
+            Err(_) => self.ledger.status_of(id).map(Some),
+        }
+    }
+
+    /// Picks a connected validator, round-robin.
+    fn next_sponsor(&mut self) -> Option<(PeerId, AccountId)> {
+        let roster = self.ledger.roster();
+        let validators = self.ledger.read(|state| query::validator_set(state)).ok()?;
+        let seats = validators.0.iter();
+        let known = seats.filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account)));
+        let connected: Vec<_> = known.filter(|(peer, _)| self.control.is_connected(peer)).collect();
+        let turn = self.attempt.checked_rem(connected.len())?;
+        self.attempt = self.attempt.wrapping_add(1);
+        connected.get(turn).copied()
+    }
+
+    async fn ask(&mut self, peer: PeerId, request: SponsorRequest) -> Result<Hash, String> {
+        let body = Bytes::from(encode(&TxMessage::Sponsor(request)));
+        let answer = self
+            .control
+            .request(peer, lanes::TX, body, SPONSOR_TIMEOUT)
+            .await
+            .map_err(|error| format!("the validator did not respond: {error}"))?;
+        match decode::<SponsorAnswer>(&answer, 4_096).map_err(|error| error.to_string())? {
+            SponsorAnswer::Sponsored(id) => Ok(id),
+            SponsorAnswer::MoreWorkRequired { tries } => {
+                self.work.set_difficulty(tries);
+                Err(format!(
+                    "many nodes are registering, so the validator raised the proof-of-work difficulty to \
+                     {tries} tries"
+                ))
+            }
+            SponsorAnswer::Refused(reason) => Err(format!("the validator refused: {reason}")),
+        }
+    }
+}

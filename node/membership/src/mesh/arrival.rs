@@ -1,0 +1,57 @@
+//! Adapters between the event delivery service (`mesh30k-arrival`) and the mesh service.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mesh30k_arrival::{ArrivalHandle, MeshView};
+use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::freeze::FreezeView;
+use mesh30k_membership_core::health::HealthView;
+use mesh30k_membership_core::heartbeat::AgentReport;
+use mesh30k_membership_core::lead::{LeaseError, Tenure};
+use mesh30k_membership_core::sli::EventOutcome;
+use mesh30k_types::time::TimeUs;
+
+use super::{AgentReports, FreezeSink, MeshHandle};
+
+impl MeshView for MeshHandle {
+    fn coordinator(&self, sector: SectorId) -> Option<NodeId> {
+        self.sectors().find_coordinator(sector).map(|coordinator| coordinator.node)
+    }
+
+    fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs) {
+        self.sectors().sli_store().write(sector, |history| history.on_event(now, outcome));
+    }
+
+    fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
+        self.sectors().lead_of(cluster, now)
+    }
+
+    fn led_by(&self, node: NodeId, now: TimeUs) -> BTreeMap<ClusterId, Tenure> {
+        self.sectors().led_by(node, now)
+    }
+
+    fn is_gone(&self, sector: SectorId, host: NodeId, now: TimeUs) -> bool {
+        self.sectors().gone(sector, now).iter().any(|gone| gone.host == host)
+    }
+
+    fn health(&self) -> Arc<HealthView> {
+        self.sectors().health().view()
+    }
+
+    fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {
+        self.sectors().check_tenure(cluster, node, tenure, now)
+    }
+}
+
+impl FreezeSink for ArrivalHandle {
+    fn on_change(&self, view: &FreezeView) {
+        self.set_freezes(view);
+    }
+}
+
+impl AgentReports for ArrivalHandle {
+    fn reports(&self) -> Vec<AgentReport> {
+        Self::reports(self)
+    }
+}

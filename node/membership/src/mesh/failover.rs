@@ -1,0 +1,118 @@
+//! Delays event planning during failover.
+//!
+//! Events reach agents through their coordinator and cluster lead. If one of those has failed and is not yet replaced,
+//! its agents would miss an event even though they are healthy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_api::events::PlanRequest;
+use mesh30k_ledger::features::topology::AgentRecord;
+use mesh30k_ledger::types::{NodeId, Scope, SectorId, TimeMs};
+use mesh30k_runtime::clock::monotonic;
+
+use super::handle::MeshHandle;
+use crate::control::{ControlAnswer, ControlRequest};
+
+/// Maximum time to wait for a failover. It exceeds both the lease duration and the time for an election.
+const FAILOVER_MS: u64 = 8_000;
+/// Time for a new cluster lead to measure its agents' clock offsets. The lead needs them to schedule work for an
+/// event's target time.
+const SETTLE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Inverse of the tolerated fraction of orphaned agents (1 %). An agent is orphaned if it has no coordinator or cluster
+/// lead. An event is delayed only above this fraction.
+const NEGLIGIBLE: usize = 100;
+
+/// Nodes that recently lost their last connection to this node. Clones share the same state.
+#[derive(Clone, Default)]
+pub(super) struct Departures(Arc<Mutex<BTreeMap<NodeId, TimeMs>>>);
+
+impl Departures {
+    pub(super) fn note(&self, node: NodeId) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, monotonic());
+    }
+
+    /// Returns the nodes that disconnected recently, but no later than `asked`. Later disconnects are ignored, so that
+    /// constant churn cannot delay a request forever.
+    fn recent(&self, asked: TimeMs) -> BTreeSet<NodeId> {
+        let (mut all, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), monotonic());
+        all.retain(|_, at| now.since_ms(*at) < FAILOVER_MS);
+        all.iter().filter(|(_, at)| **at <= asked).map(|(node, _)| *node).collect()
+    }
+}
+
+impl MeshHandle {
+    /// Returns the coordinator of a sector, or the lead of a cluster.
+    pub fn holder_of(&self, role_scope: Scope) -> Option<NodeId> {
+        match role_scope {
+            Scope::Sector(sector) => self.sectors().find_coordinator(sector).map(|coordinator| coordinator.node),
+            Scope::Cluster(cluster) => self.lead_of(cluster).map(|(node, _)| node),
+            Scope::Global | Scope::Agent(_) => None,
+        }
+    }
+
+    /// Waits until the live agents targeted by `plan` have a coordinator and a cluster lead.
+    ///
+    /// A plan with an explicit target time is never delayed.
+    pub async fn await_failover(&self, plan: &PlanRequest) {
+        let (asked, mut was_held) = (monotonic(), false);
+        while plan.at_us.or(plan.in_us).is_none() && self.has_orphans(plan, &self.departures.recent(asked)).await {
+            was_held = true;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        if was_held {
+            tokio::time::sleep(SETTLE).await;
+        }
+    }
+
+    async fn has_orphans(&self, plan: &PlanRequest, gone: &BTreeSet<NodeId>) -> bool {
+        if gone.is_empty() {
+            return false;
+        }
+        let (roster, named) = (self.roster(), BTreeSet::from_iter(&plan.agents));
+        let mut sectors: BTreeSet<SectorId> =
+            gone.iter().flat_map(|node| roster.sectors_replicated_by(*node)).collect();
+        sectors.retain(|sector| plan.sector.is_none_or(|only| only == *sector));
+        let vacancies = join_all(sectors.into_iter().map(|sector| self.vacancies(sector, gone))).await;
+        let vacant: BTreeSet<Scope> = vacancies.into_iter().flatten().collect();
+        let is_meant = |it: &&AgentRecord| {
+            plan.sector.is_none_or(|only| only == it.cluster.sector) && (named.is_empty() || named.contains(&it.id))
+        };
+        // A node that just disconnected may already have reconnected, in which case its agents are live.
+        let away: BTreeSet<NodeId> = gone.iter().copied().filter(|node| !self.post().reaches(*node)).collect();
+        let is_orphan = |it: &&AgentRecord| {
+            let roles = [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)];
+            !away.contains(&it.node) && roles.iter().any(|role_scope| vacant.contains(role_scope))
+        };
+        let meant = || roster.agents.values().filter(is_meant);
+        meant().filter(is_orphan).count() * NEGLIGIBLE > meant().count()
+    }
+
+    async fn vacancies(&self, sector: SectorId, gone: &BTreeSet<NodeId>) -> Vec<Scope> {
+        self.sectors().refresh_soon(sector);
+        let clusters: Vec<Scope> = self.roster().clusters_of(sector).map(|it| Scope::Cluster(it.id)).collect();
+        let mut by_holder: BTreeMap<Option<NodeId>, Vec<Scope>> = BTreeMap::new();
+        for role_scope in clusters.into_iter().chain([Scope::Sector(sector)]) {
+            by_holder.entry(self.holder_of(role_scope)).or_default().push(role_scope);
+        }
+        let mut vacant = Vec::new();
+        for (holder, roles) in by_holder {
+            match holder {
+                Some(node) if !gone.contains(&node) || self.is_back(node, sector).await => {}
+                _ => vacant.extend(roles),
+            }
+        }
+        vacant
+    }
+
+    /// Returns whether a node has resumed its role. A connection is not enough: a restarted node holds no role until it
+    /// has synchronised its sector.
+    async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
+        let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
+        matches!(answer, Ok(ControlAnswer::Leads(said @ Some(_))) if said == self.coordinator_of(sector))
+    }
+}

@@ -1,0 +1,223 @@
+//! Freeze and thaw commands.
+//!
+//! A node applies a command on receipt and gossips it immediately. The command is then recorded on the ledger, which is
+//! authoritative.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_chain::SubmitError;
+use mesh30k_ledger::features::freeze::{FreezeCommand, FreezeCommandError, verify_freeze_command};
+use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::TxId;
+use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Frozen, MAX_PENDING_COMMANDS, Merged};
+use mesh30k_p2p::ValidationResult;
+use mesh30k_runtime::lanes;
+use mesh30k_types::time::TimeUs;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::control::MeshTransport;
+use crate::mesh_ledger::MeshLedger;
+
+/// Maximum interval between reconciliations with the ledger, even if no freeze is about to expire.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// An error from applying or recording a freeze or thaw.
+#[derive(Debug, thiserror::Error)]
+pub enum FreezeError {
+    /// The command is invalid or is not signed by the operators.
+    #[error("the command was rejected")]
+    Order(#[from] FreezeCommandError),
+    /// The operator keys cannot be read from the ledger.
+    #[error("cannot read the ledger")]
+    State(#[from] StateError),
+    /// The command is validly signed and in effect, but the ledger did not accept the transaction.
+    #[error("the command is in effect but was not recorded on the ledger")]
+    NotRecorded(#[from] SubmitError),
+}
+
+/// A callback for freeze changes.
+///
+/// It runs before subscribers are notified, on the thread that observed the change. It must not block.
+pub trait FreezeSink: Send + Sync {
+    /// Receives the current freezes.
+    fn on_change(&self, view: &FreezeView);
+}
+
+#[derive(Default)]
+struct FreezeState {
+    active: ActiveFreezes,
+    /// Applied commands that were not on the ledger at the last check.
+    unrecorded: BTreeSet<TxId>,
+    last_command: Option<(TxId, TimeUs)>,
+    /// The freezes that were active when the last view was published.
+    published: Vec<Frozen>,
+    version: u64,
+}
+
+struct Inner {
+    ledger: Arc<dyn MeshLedger>,
+    post: MeshTransport,
+    orders: Mutex<FreezeState>,
+    views: watch::Sender<FreezeView>,
+    sink: Mutex<Option<Arc<dyn FreezeSink>>>,
+}
+
+/// A handle to the freezes known to this node. Clones share the same state.
+#[derive(Clone)]
+pub struct FreezeHandle(Arc<Inner>);
+
+impl FreezeHandle {
+    pub(super) fn new(ledger: Arc<dyn MeshLedger>, post: MeshTransport) -> Self {
+        let views = watch::Sender::new(FreezeView::default());
+        let orders = Mutex::new(FreezeState::default());
+        Self(Arc::new(Inner { ledger, post, orders, views, sink: Mutex::new(None) }))
+    }
+
+    /// Returns whether a transaction is a freeze or thaw, which must go through [`Self::submit`].
+    #[must_use]
+    pub const fn is_order(signed: &SignedTransaction) -> bool {
+        matches!(signed.tx.op, Operation::Freeze(_) | Operation::Thaw(_))
+    }
+
+    /// Applies a command locally, gossips it and submits it to the ledger.
+    ///
+    /// # Errors
+    /// Returns [`FreezeError`]. After [`FreezeError::NotRecorded`] the command is still in effect.
+    pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, FreezeError> {
+        self.apply_command(&signed)?;
+        self.0.post.publish_bytes(lanes::TOPIC_FREEZE, signed.to_bytes());
+        Ok(self.0.ledger.submit(signed)?)
+    }
+
+    /// Applies a gossiped command. The validation result determines whether it is relayed.
+    #[must_use]
+    pub fn on_gossip(&self, data: &[u8]) -> ValidationResult {
+        let Ok(signed) = SignedTransaction::from_bytes(data) else { return ValidationResult::Reject };
+        match self.apply_command(&signed) {
+            Ok(Merged::New) => ValidationResult::Accept,
+            // The same command with different signatures is still a duplicate.
+            Ok(Merged::Known) | Err(FreezeError::Order(FreezeCommandError::Expired { .. }) | FreezeError::State(_)) => {
+                ValidationResult::Ignore
+            }
+            Err(error) => {
+                tracing::warn!(%error, "rejected gossiped freeze command");
+                ValidationResult::Reject
+            }
+        }
+    }
+
+    /// Returns the current freezes.
+    #[must_use]
+    pub fn view(&self) -> FreezeView {
+        self.0.views.borrow().clone()
+    }
+
+    /// Subscribes to freeze changes.
+    #[must_use]
+    pub fn watch(&self) -> watch::Receiver<FreezeView> {
+        self.0.views.subscribe()
+    }
+
+    /// Sets the callback for freeze changes, and calls it once with the current state.
+    pub fn set_sink(&self, sink: Arc<dyn FreezeSink>) {
+        sink.on_change(&self.view());
+        *self.0.sink.lock().unwrap_or_else(PoisonError::into_inner) = Some(sink);
+    }
+
+    fn apply_command(&self, signed: &SignedTransaction) -> Result<Merged, FreezeError> {
+        let operators = self.0.ledger.operators()?;
+        let now = self.0.post.now();
+        let order = verify_freeze_command(signed, &operators, &self.0.ledger.context(), now.to_ms())?;
+        // Do not reapply a command that the ledger has already executed: a later thaw may be in effect.
+        if self.0.ledger.is_past(signed)? {
+            return Ok(Merged::Known);
+        }
+        Ok(self.merge(order, now))
+    }
+
+    fn merge(&self, order: FreezeCommand, now: TimeUs) -> Merged {
+        let mut orders = self.orders();
+        let id = order.id;
+        let merged = orders.active.on_freeze_command(order, now);
+        if merged == Merged::New {
+            orders.unrecorded.insert(id);
+            while orders.unrecorded.len() > MAX_PENDING_COMMANDS {
+                orders.unrecorded.pop_first();
+            }
+            orders.last_command = Some((id, now));
+            self.0.post.metrics().freezes.inc();
+            self.publish(&mut orders, now);
+        }
+        merged
+    }
+
+    /// Reconciles with the ledger at its last final block, and drops expired freezes.
+    fn reconcile(&self) -> Result<(), StateError> {
+        let unrecorded = self.orders().unrecorded.clone();
+        let height = self.0.ledger.finals().borrow().height;
+        let mut recorded = Vec::new();
+        for id in unrecorded {
+            if self.0.ledger.is_recorded(&id)? {
+                recorded.push(id);
+            }
+        }
+        // The order of reads matters. Reading the freezes last ensures that they reflect every command in `recorded`.
+        // Otherwise a freeze could be lost when its pending entry is dropped.
+        let active: Vec<Frozen> = self.0.ledger.freezes()?.into_iter().map(frozen).collect();
+        let now = self.0.post.now();
+        let mut orders = self.orders();
+        orders.unrecorded.retain(|id| !recorded.contains(id));
+        orders.active.on_ledger(height, active, recorded);
+        if orders.active.list(now) != orders.published {
+            self.publish(&mut orders, now);
+        }
+        Ok(())
+    }
+
+    fn orders(&self) -> MutexGuard<'_, FreezeState> {
+        self.0.orders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Publishes a new view. This runs under the lock, so that views are published in version order.
+    fn publish(&self, orders: &mut FreezeState, now: TimeUs) {
+        orders.version = orders.version.saturating_add(1);
+        let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version);
+        if let Some(sink) = self.0.sink.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
+            sink.on_change(&view);
+        }
+        orders.published = view.list(now);
+        self.0.post.metrics().frozen_scopes.set(i64::try_from(orders.published.len()).unwrap_or(i64::MAX));
+        self.0.views.send_replace(view);
+    }
+
+    fn next_change(&self, now: TimeUs) -> Option<TimeUs> {
+        self.orders().active.next_change(now)
+    }
+}
+
+fn frozen(record: mesh30k_ledger::features::freeze::FreezeRecord) -> Frozen {
+    Frozen { scope: record.scope, reason: record.reason, until: record.until }
+}
+
+/// Reconciles freezes with the ledger until cancelled.
+pub(super) async fn run(freezes: FreezeHandle, stop: CancellationToken) {
+    let mut finals = freezes.0.ledger.finals();
+    loop {
+        if let Err(error) = freezes.reconcile() {
+            tracing::warn!(%error, "cannot read freezes from the ledger");
+        }
+        let now = freezes.0.post.now();
+        let until_end =
+            freezes.next_change(now).map(|end| Duration::from_micros(u64::try_from(end.since_us(now)).unwrap_or(0)));
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = finals.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(until_end.map_or(POLL_INTERVAL, |end| end.min(POLL_INTERVAL))) => {}
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! The handle through which other services access the mesh.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mesh30k_api::mesh::HistoryAnswer;
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs};
+use mesh30k_membership_core::lead::{LeaseError, Tenure};
+use mesh30k_membership_core::registry::{GoneHost, Query, Record, RegistryView, Resolution};
+use mesh30k_runtime::roster::Roster;
+use mesh30k_types::time::TimeUs;
+use tokio::sync::watch;
+
+use super::failover::Departures;
+use super::freeze::FreezeHandle;
+use super::trends::SharedTrends;
+use crate::control::{Coordinator, MeshClock, MeshTransport};
+use crate::event_log::EventLog;
+use crate::health::HealthHandle;
+use crate::sectors::SectorHandle;
+
+/// A handle to this node's view of the mesh. Clones share the same state.
+#[derive(Clone)]
+pub struct MeshHandle {
+    post: MeshTransport,
+    sectors: SectorHandle,
+    freezes: FreezeHandle,
+    trends: SharedTrends,
+    pub(super) departures: Departures,
+}
+
+impl MeshHandle {
+    pub(super) fn new(post: MeshTransport, sectors: SectorHandle, freezes: FreezeHandle, trends: SharedTrends) -> Self {
+        Self { post, sectors, freezes, trends, departures: Departures::default() }
+    }
+
+    /// Returns an agent's impedance history. Only the voters of the agent's sector record it, so other nodes return
+    /// `None`.
+    #[must_use]
+    pub fn agent_history(&self, agent: AgentId, resolution: Resolution) -> Option<HistoryAnswer> {
+        self.trends.agent(agent, resolution, self.now())
+    }
+
+    /// Returns a sector's impedance history: the median and 95th percentile over its agents. Only the sector's voters
+    /// record it, so other nodes return `None`.
+    #[must_use]
+    pub fn sector_history(&self, sector: SectorId, resolution: Resolution) -> Option<HistoryAnswer> {
+        self.trends.sector(sector, resolution, self.now())
+    }
+
+    #[must_use]
+    pub fn me(&self) -> NodeId {
+        self.post.me()
+    }
+
+    /// Returns the current mesh time without blocking.
+    #[must_use]
+    pub fn now(&self) -> TimeUs {
+        self.post.now()
+    }
+
+    #[must_use]
+    pub fn clock(&self) -> &MeshClock {
+        self.post.clock()
+    }
+
+    /// Returns the nodes, agents and sectors recorded on the ledger.
+    #[must_use]
+    pub fn roster(&self) -> Arc<Roster> {
+        self.post.roster().load()
+    }
+
+    /// Returns the client that encodes envelopes and sends messages on the "control" lane.
+    #[must_use]
+    pub const fn post(&self) -> &MeshTransport {
+        &self.post
+    }
+
+    /// Returns the handle for the operating mode and circuit breakers.
+    #[must_use]
+    pub fn health(&self) -> &HealthHandle {
+        self.sectors.health()
+    }
+
+    /// Returns the node's event log.
+    #[must_use]
+    pub fn journal(&self) -> &EventLog {
+        self.post.journal()
+    }
+
+    /// Returns the handle for sector state.
+    #[must_use]
+    pub const fn sectors(&self) -> &SectorHandle {
+        &self.sectors
+    }
+
+    /// Returns the handle for freezes.
+    #[must_use]
+    pub const fn freezes(&self) -> &FreezeHandle {
+        &self.freezes
+    }
+
+    /// Returns a sector's last known coordinator and its term.
+    #[must_use]
+    pub fn coordinator_of(&self, sector: SectorId) -> Option<Coordinator> {
+        self.sectors.coordinator_of(sector)
+    }
+
+    /// Returns the current lead of a cluster.
+    ///
+    /// It is known only for sectors that this node replicates: its own, and those in which it votes.
+    #[must_use]
+    pub fn lead_of(&self, cluster: ClusterId) -> Option<(NodeId, Tenure)> {
+        self.sectors.lead_of(cluster, self.now())
+    }
+
+    /// Returns the clusters that this node currently leads, with its tenure (fencing token and rank) for each.
+    #[must_use]
+    pub fn led(&self) -> BTreeMap<ClusterId, Tenure> {
+        self.sectors.led_by(self.me(), self.now())
+    }
+
+    /// Checks that `node` currently leads `cluster` under `tenure`.
+    ///
+    /// # Errors
+    /// Returns [`LeaseError`] if the tenure is stale or not currently held.
+    pub fn check_tenure(&self, cluster: ClusterId, node: NodeId, tenure: Tenure) -> Result<(), LeaseError> {
+        self.sectors.check_tenure(cluster, node, tenure, self.now())
+    }
+
+    /// Subscribes to changes of topology, leases and leadership.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.sectors.changes()
+    }
+
+    /// Returns the cached registry of all known sectors. Call [`Self::refresh`] to update it first.
+    #[must_use]
+    pub fn registry(&self) -> Arc<RegistryView> {
+        self.sectors.registry()
+    }
+
+    /// Refreshes the sectors that this node does not replicate. Sectors whose voters do not respond within a few
+    /// seconds stay stale.
+    pub async fn refresh(&self) {
+        self.sectors.refresh_all().await;
+    }
+
+    /// Finds the agents in the whole mesh that best match `query`.
+    pub async fn find(&self, query: &Query) -> Vec<Arc<Record>> {
+        self.refresh().await;
+        self.registry().find(query, self.now())
+    }
+
+    /// Returns whether a circuit breaker blocks all work for an agent, including half-open trial requests.
+    #[must_use]
+    pub fn is_isolated(&self, agent: AgentId) -> bool {
+        self.roster().agents.get(&agent).is_some_and(|agent| self.health().view().isolation(agent.cluster).is_some())
+    }
+
+    /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the node is ready.
+    #[must_use]
+    pub fn not_ready(&self) -> Vec<String> {
+        let (me, roster, kept) = (self.me(), self.roster(), self.sectors.kept());
+        let mut missing = Vec::new();
+        if !self.clock().is_synced() {
+            missing.push("the clock is not synchronised with mesh time yet".to_owned());
+        }
+        if roster.hosted_by(me).next().is_some() && kept.is_empty() {
+            missing.push("this node has no sector yet".to_owned());
+        }
+        for sector in kept {
+            let is_hosted = roster.hosted_by(me).any(|agent| agent.cluster.sector == sector);
+            if is_hosted && self.sectors.committed(sector, me) == 0 {
+                missing.push(format!("sector {sector} has not recorded this host's agents yet"));
+            }
+        }
+        if let Some(sector) = roster.sectors_voted_in_by(me).find(|sector| self.sectors.voter_state(*sector).is_none())
+        {
+            missing.push(format!("this node's voter for sector {sector} has not started yet"));
+        }
+        missing
+    }
+
+    /// Describes each replicated sector that lacks a coordinator or a cluster lead.
+    ///
+    /// A joining node is not ready until this list is empty. A node that is already ready stays ready.
+    #[must_use]
+    pub fn unformed(&self) -> Vec<String> {
+        let (now, roster) = (self.now(), self.roster());
+        let lack = |sector: SectorId| {
+            if self.coordinator_of(sector).is_none() {
+                return Some(format!("sector {sector} has no coordinator yet"));
+            }
+            let clusters = roster.clusters_of(sector);
+            let leaderless = clusters.filter(|cluster| self.sectors.lead_of(cluster.id, now).is_none()).count();
+            (leaderless > 0).then(|| format!("sector {sector}: {leaderless} clusters currently have no lead"))
+        };
+        self.sectors.kept().into_iter().filter_map(lack).collect()
+    }
+
+    /// Describes the offline hosts in the sectors that this node replicates, one sentence per sector.
+    #[must_use]
+    pub fn gone(&self) -> Vec<String> {
+        let now = self.now();
+        let of = |sector| offline_hosts_message(sector, &self.sectors.gone(sector, now), now);
+        self.sectors.kept().into_iter().filter_map(of).collect()
+    }
+}
+
+/// Maximum number of hosts named per sentence.
+const NAMED_MAX: usize = 4;
+
+fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Option<String> {
+    let word = |host: &GoneHost| {
+        let ms = u64::try_from(now.since_us(host.last_heartbeat) / 1_000).unwrap_or(0);
+        format!("node {} for {}", host.host, SpanMs(ms))
+    };
+    let agents: u32 = gone.iter().map(|host| host.agents).fold(0, u32::saturating_add);
+    let named: Vec<String> = gone.iter().take(NAMED_MAX).map(word).collect();
+    let more = match gone.len().saturating_sub(named.len()) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let said = || format!("sector {sector}: {agents} agents are on offline hosts: {}{more}", named.join(", "));
+    (!gone.is_empty()).then(said)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offline_message_names_at_most_four_hosts() {
+        let now = TimeUs(1_000_000_000_000);
+        let host = |id: u64| GoneHost { host: NodeId(id), agents: 5, last_heartbeat: now.plus_us(-90_000_000) };
+        assert_eq!(offline_hosts_message(SectorId(0), &[], now), None);
+        assert_eq!(
+            offline_hosts_message(SectorId(0), &[host(3)], now).unwrap(),
+            "sector 0: 5 agents are on offline hosts: node 3 for 1 min 30 s"
+        );
+        let many: Vec<GoneHost> = (1..=7).map(host).collect();
+        assert!(offline_hosts_message(SectorId(0), &many, now).unwrap().ends_with("node 4 for 1 min 30 s and 3 more"));
+    }
+}

@@ -1,0 +1,253 @@
+//! Dispatcher for inbound messages on the "control" lane.
+
+use std::sync::Arc;
+
+use mesh30k_ledger::operation::MAX_AGENTS_PER_BATCH;
+use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch};
+use mesh30k_p2p::{Inbound, Inbox, Reply};
+use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::supervise;
+use mesh30k_types::wire::{Frame, WireError};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::{HeartbeatRelays, HostSignal};
+use crate::control::{
+    ControlAnswer, ControlMessage, ControlNotice, ControlRequest, DecodeError, LocalInbox, MeshTransport,
+    UNTIL_ANSWERED_US,
+};
+use crate::failure_detector;
+use crate::mesh_ledger::MeshLedger;
+use crate::sectors::{SectorHandle, assigned_cluster};
+
+/// Routes notices and answers requests.
+#[derive(Clone)]
+pub(in crate::mesh) struct Dispatcher {
+    pub(in crate::mesh) post: MeshTransport,
+    pub(in crate::mesh) sectors: SectorHandle,
+    pub(in crate::mesh) ledger: Arc<dyn MeshLedger>,
+    pub(in crate::mesh) lead_relays: HeartbeatRelays,
+    pub(in crate::mesh) host: mpsc::Sender<HostSignal>,
+}
+
+/// Serves the lane and this node's loopback notices until cancelled or until the network shuts down.
+pub(in crate::mesh) async fn serve(
+    dispatcher: &Dispatcher,
+    inbox: &mut Inbox,
+    local: &mut LocalInbox,
+    stop: &CancellationToken,
+) {
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            inbound = inbox.recv() => match inbound {
+                Some(inbound) => dispatcher.on_inbound(inbound),
+                None => return,
+            },
+            notice = local.recv() => match notice {
+                Some((from, notice)) => dispatcher.on_notice(from, notice),
+                None => return,
+            },
+        }
+    }
+}
+
+const fn rule_of(message: &ControlMessage) -> &'static Rule {
+    match message {
+        ControlMessage::Request(ControlRequest::Clock) => &access::CONTROL_CLOCK,
+        ControlMessage::Request(ControlRequest::WhoLeads(_)) => &access::CONTROL_LEADER,
+        ControlMessage::Request(ControlRequest::Delta { .. }) => &access::CONTROL_UPDATES,
+        ControlMessage::Request(ControlRequest::Probe(_)) => &access::CONTROL_PROBE,
+        ControlMessage::Request(ControlRequest::BreakerOrders(_)) => &access::CONTROL_BREAKERS,
+        ControlMessage::Request(ControlRequest::Slis { .. } | ControlRequest::Version) => &access::CONTROL_SLIS,
+        ControlMessage::Notice(_) | ControlMessage::Answer(_) => &access::CONTROL_HEARTBEATS,
+    }
+}
+
+/// Returns whether an error proves that the peer misbehaved. Errors that delay, clock skew or a version mismatch could
+/// cause do not count.
+const fn is_garbage(error: &DecodeError) -> bool {
+    matches!(
+        error,
+        DecodeError::Body(_)
+            | DecodeError::Wire(WireError::TooLarge { .. } | WireError::NoVersion { .. } | WireError::Codec(_))
+    )
+}
+
+impl Dispatcher {
+    fn on_inbound(&self, inbound: Inbound) {
+        let (received, opened) = (self.post.now(), self.post.open(&inbound.body));
+        if opened.as_ref().is_err_and(is_garbage) {
+            inbound.blame();
+        }
+        let admitted = inbound.admit(&opened.as_ref().map_or(&access::CONTROL_STALE, rule_of).quota);
+        let Inbound { peer, reply, .. } = inbound;
+        if let Err(over) = &admitted {
+            if let Some(reply) = reply {
+                reply.refuse(&over.to_string());
+            }
+            return;
+        }
+        match (opened, reply) {
+            (Ok(ControlMessage::Notice(notice)), None) => {
+                // Ignore notices from peers that are not in the local roster yet, because they cannot be verified.
+                if let Some(from) = self.post.roster().load().node_of(&peer) {
+                    self.on_notice(from, notice);
+                }
+            }
+            (Ok(ControlMessage::Request(question)), Some(reply)) => {
+                let answer = match question {
+                    ControlRequest::Clock => self.clock(received),
+                    ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.who_leads(sector)),
+                    ControlRequest::Delta { sector, after } => self.sectors.answer_delta_request(sector, after),
+                    ControlRequest::BreakerOrders(theirs) => {
+                        ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
+                    }
+                    ControlRequest::Probe(host) => {
+                        let (this, asker) = (self.clone(), self.post.roster().load().node_of(&peer));
+                        supervise::spawn("witness", async move {
+                            let answer = failure_detector::witness(&this.sectors, asker, host).await;
+                            this.reply(reply, answer);
+                            drop(admitted);
+                        });
+                        return;
+                    }
+                    ControlRequest::Slis { sector, window } => {
+                        ControlAnswer::Slis(Box::new(self.sectors.sli_store().excerpt(sector, received, window)))
+                    }
+                    ControlRequest::Version => ControlAnswer::Version(env!("CARGO_PKG_VERSION").to_owned()),
+                };
+                self.reply(reply, answer);
+            }
+            (Err(DecodeError::Wire(WireError::UnknownVersion { .. })), Some(reply)) => {
+                reply.send(Frame::versions_answer().into());
+            }
+            (Err(error), reply) => {
+                tracing::debug!(%error, %peer, "rejected invalid control message");
+                self.post.metrics().count_drops("control-refused", 1);
+                if let Some(reply) = reply {
+                    reply.refuse("invalid message for the control lane");
+                }
+            }
+            (Ok(_), reply) => {
+                if let Some(reply) = reply {
+                    reply.refuse("unexpected message type");
+                }
+            }
+        }
+    }
+
+    fn reply(&self, reply: Reply, answer: ControlAnswer) {
+        match self.post.seal(&ControlMessage::Answer(answer), UNTIL_ANSWERED_US) {
+            Some(bytes) => reply.send(bytes),
+            None => reply.refuse("the response is too large for one message"),
+        }
+    }
+
+    fn clock(&self, received: mesh30k_types::time::TimeUs) -> ControlAnswer {
+        let is_validator = self.ledger.validators().is_ok_and(|validators| validators.contains(&self.post.me()));
+        if is_validator && self.post.clock().is_synced() {
+            return ControlAnswer::Clock { received, answered: self.post.now() };
+        }
+        ControlAnswer::Refused("this node is not a validator with a synchronised clock".to_owned())
+    }
+
+    fn on_notice(&self, from: NodeId, notice: ControlNotice) {
+        match notice {
+            ControlNotice::Batch { sector, batch } => self.on_batch(from, sector, batch),
+            ControlNotice::Forward { cluster, tenure, batches } => {
+                let now = self.post.now();
+                let holds = self.sectors.check_tenure(cluster, from, tenure, now);
+                let verified: Vec<VerifiedBatch> =
+                    batches.into_iter().filter_map(|batch| self.verified(batch)).collect();
+                let Some(voter_state) = self.sectors.voter_state(cluster.sector) else { return };
+                {
+                    let coordinator = &mut voter_state.lock().coordinator;
+                    match holds {
+                        Ok(()) => coordinator.on_forward(from, verified, now),
+                        // Accept the batches anyway: they are signed by their hosts, so the forwarder does not matter.
+                        Err(error) => {
+                            tracing::debug!(%error, "heartbeat batches forwarded by a node that is not the cluster lead");
+                            verified.into_iter().for_each(|batch| coordinator.on_batch(batch, now));
+                        }
+                    }
+                }
+                voter_state.wake();
+            }
+            ControlNotice::Suspect { cluster, host } => self.on_suspicion(from, cluster, host, false),
+            ControlNotice::Cleared { cluster, host } => self.on_suspicion(from, cluster, host, true),
+            ControlNotice::AskFull { sector, newest } => {
+                let leads = self.sectors.coordinator_of(sector).is_some_and(|coordinator| coordinator.node == from);
+                if leads && self.host.try_send(HostSignal::AskFull { sector, newest }).is_err() {
+                    self.post.metrics().count_drops("control-signals", 1);
+                }
+            }
+        }
+    }
+
+    /// Routes a heartbeat batch.
+    ///
+    /// If this node is the host's cluster lead, the batch goes to the local relay. If this node is the sector's
+    /// coordinator, it handles the batch itself. Otherwise it forwards the batch to the coordinator, at most once.
+    fn on_batch(&self, from: NodeId, sector: SectorId, signed: SignedHostBatch) {
+        let (host, now) = (signed.batch.host, self.post.now());
+        let Some(batch) = self.verified(signed) else { return };
+        let home = assigned_cluster(&self.post.roster().load(), host, sector);
+        let batch = match home.filter(|_| !self.sectors.is_retired()) {
+            Some(home) => match self.lead_relays.take(home, batch, now) {
+                Some(batch) => batch,
+                None => return,
+            },
+            None => batch,
+        };
+        if let Some(voter_state) = self.sectors.voter_state(sector)
+            && self.sectors.coordinated().contains(&sector)
+        {
+            voter_state.lock().coordinator.on_batch(batch, now);
+            voter_state.wake();
+            return;
+        }
+        // Forward only batches received directly from the host, to prevent loops.
+        let coordinator = self.sectors.coordinator_of(sector).map(|coordinator| coordinator.node);
+        if from == host
+            && let Some(target) = coordinator.filter(|target| *target != self.post.me())
+        {
+            let notice = ControlNotice::Batch { sector, batch: batch.into_signed() };
+            self.post.notify(target, notice);
+        }
+    }
+
+    /// Handles a cluster lead's report that a host is silent or has recovered. The host is marked as down only if this
+    /// node has no connection to it either.
+    fn on_suspicion(&self, from: NodeId, cluster: ClusterId, host: NodeId, is_cleared: bool) {
+        let now = self.post.now();
+        let leads = self.sectors.lead_of(cluster, now).is_some_and(|(lead, _)| lead == from);
+        let Some(voter_state) = self.sectors.voter_state(cluster.sector).filter(|_| leads) else { return };
+        if is_cleared {
+            voter_state.lock().coordinator.on_seen(host, now);
+        } else if !self.post.reaches(host) {
+            voter_state.lock().coordinator.on_down(host);
+        }
+        voter_state.wake();
+    }
+
+    fn verified(&self, signed: SignedHostBatch) -> Option<VerifiedBatch> {
+        let host = signed.batch.host;
+        let key = self.post.host_key(host)?;
+        // Limit the number of reports to the host's registered agents. Allow for one more registration batch, because
+        // this node's ledger may lag.
+        if signed.batch.reports.len() > self.post.roster().load().hosted_by(host).count() + MAX_AGENTS_PER_BATCH {
+            self.post.metrics().count_drops("control-oversized", 1);
+            return None;
+        }
+        match signed.verify(self.post.context(), &key) {
+            Ok(batch) => Some(batch),
+            Err(error) => {
+                tracing::warn!(%error, "rejected heartbeat batch from host");
+                self.post.metrics().count_drops("control-unsigned", 1);
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The host's heartbeat loop. The host sends its cluster lead one signed batch per sector, covering all its agents
+//! there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
+use mesh30k_membership_core::heartbeat::{HeartbeatSender, HostBatch};
+use mesh30k_runtime::shared_tick;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::control::{ControlNotice, MeshTransport};
+use crate::mesh::reports::AgentReports;
+use crate::sectors::{SectorHandle, assigned_cluster};
+
+/// Interval for sampling the agents. Large changes are sent immediately, and the rest every five seconds.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Sampling interval until the first batch is committed, so that a new node becomes known quickly.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of iterations after which an uncommitted first batch is resent. A new cluster may have no lead yet.
+const RESEND_AFTER_POLLS: u32 = 4;
+
+/// A request from a coordinator to this host.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::mesh) enum HostSignal {
+    /// Requests a full batch. `newest` is the host's latest committed sequence number.
+    AskFull { sector: SectorId, newest: u64 },
+}
+
+struct SectorHeartbeats {
+    sender: HeartbeatSender,
+    agents: BTreeSet<AgentId>,
+    committed: u64,
+    polls_uncommitted: u32,
+}
+
+struct Host {
+    me: NodeId,
+    post: MeshTransport,
+    sectors: SectorHandle,
+    reports: Arc<dyn AgentReports>,
+    heartbeats: BTreeMap<SectorId, SectorHeartbeats>,
+    /// The key that signed the most recent batches.
+    signed_by: PublicKey,
+}
+
+/// Sends heartbeats until cancelled, or until the node stops hosting because its software is outdated. Then sends a
+/// last batch that announces the departure.
+pub(in crate::mesh) async fn run(
+    post: &MeshTransport,
+    sectors: &SectorHandle,
+    reports: &Arc<dyn AgentReports>,
+    signals: &mut mpsc::Receiver<HostSignal>,
+    stop: &CancellationToken,
+) {
+    let (post, sectors, reports) = (post.clone(), sectors.clone(), Arc::clone(reports));
+    let signed_by = post.key().public();
+    let mut host = Host { me: post.me(), post, sectors, reports, heartbeats: BTreeMap::new(), signed_by };
+    let mut changes = host.sectors.changes();
+    while !host.sectors.is_retired() {
+        host.tick();
+        let every = if host.is_uncommitted() { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
+        tokio::select! {
+            () = stop.cancelled() => break,
+            signal = signals.recv() => match signal {
+                Some(signal) => host.on_signal(signal),
+                None => return,
+            },
+            // Wake up as soon as a cluster lead is appointed, so that the first heartbeat is not delayed. Once a batch
+            // is committed, changes can wait for the next iteration.
+            changed = changes.changed(), if host.is_uncommitted() => if changed.is_err() { return },
+            () = shared_tick::sleep(every) => {}
+        }
+    }
+    host.leave_batch();
+}
+
+impl Host {
+    fn is_uncommitted(&self) -> bool {
+        self.heartbeats.values().any(|heartbeat| heartbeat.committed == 0)
+    }
+
+    fn on_signal(&mut self, signal: HostSignal) {
+        let HostSignal::AskFull { sector, newest } = signal;
+        if let Some(heartbeat) = self.heartbeats.get_mut(&sector) {
+            heartbeat.sender.on_stale(newest);
+            heartbeat.sender.on_full_requested();
+        }
+    }
+
+    fn tick(&mut self) {
+        self.observe();
+        self.renew_signatures();
+        let now = self.post.now();
+        let mut due = Vec::new();
+        for (sector, heartbeat) in &mut self.heartbeats {
+            let committed = self.sectors.committed(*sector, self.me);
+            if committed > heartbeat.committed {
+                heartbeat.committed = committed;
+                heartbeat.sender.on_committed(committed);
+            }
+            if heartbeat.committed == 0 {
+                // If the first batch was lost while the mesh was forming, resend it before the next regular heartbeat.
+                heartbeat.polls_uncommitted = heartbeat.polls_uncommitted.saturating_add(1);
+                if heartbeat.polls_uncommitted.is_multiple_of(RESEND_AFTER_POLLS) {
+                    heartbeat.sender.on_full_requested();
+                }
+            }
+            due.extend(heartbeat.sender.poll(now, self.post.stamp()).map(|batch| (*sector, batch)));
+        }
+        for (sector, batch) in due {
+            self.send(sector, batch);
+        }
+    }
+
+    /// Resends all reports after a key rotation, so that other nodes can verify the stored batches with the new host
+    /// key.
+    fn renew_signatures(&mut self) {
+        let signs = self.post.key().public();
+        if std::mem::replace(&mut self.signed_by, signs) != signs {
+            self.heartbeats.values_mut().for_each(|heartbeat| heartbeat.sender.on_full_requested());
+        }
+    }
+
+    /// Samples the agents' reports and groups them by sector, according to the ledger.
+    fn observe(&mut self) {
+        let roster = self.post.roster().load();
+        let mut seen: BTreeMap<SectorId, BTreeSet<AgentId>> = BTreeMap::new();
+        for report in self.reports.reports() {
+            let Some(agent) = roster.agents.get(&report.agent).filter(|agent| agent.node == self.me) else { continue };
+            let sector = agent.cluster.sector;
+            let heartbeat = self.heartbeats.entry(sector).or_insert_with(|| SectorHeartbeats {
+                // Start above the sequence numbers of every earlier run of this host. See `HeartbeatSender::new`.
+                sender: HeartbeatSender::new(self.me, mesh30k_runtime::clock::wall_ms()),
+                agents: BTreeSet::new(),
+                committed: 0,
+                polls_uncommitted: 0,
+            });
+            match heartbeat.sender.observe(report) {
+                Ok(()) => {
+                    seen.entry(sector).or_default().insert(report.agent);
+                }
+                Err(error) => tracing::warn!(%error, agent = %report.agent, "skipping invalid agent report"),
+            }
+        }
+        for (sector, heartbeat) in &mut self.heartbeats {
+            let agents = seen.remove(sector).unwrap_or_default();
+            for gone in heartbeat.agents.difference(&agents) {
+                heartbeat.sender.remove(*gone);
+            }
+            heartbeat.agents = agents;
+        }
+    }
+
+    /// Sends a batch to this host's cluster lead, or to the coordinator if that lead is unknown or unreachable.
+    fn send(&self, sector: SectorId, batch: HostBatch) {
+        let now = self.post.now();
+        let roster = self.post.roster().load();
+        let lead = assigned_cluster(&roster, self.me, sector).and_then(|cluster| self.sectors.lead_of(cluster, now));
+        let lead = lead.map(|(node, _)| node).filter(|node| self.post.reaches(*node));
+        let target = lead.or_else(|| self.sectors.coordinator_of(sector).map(|coordinator| coordinator.node));
+        let Some(target) = target else {
+            tracing::debug!(%sector, "dropping heartbeat batch: no cluster lead or coordinator is known yet");
+            return;
+        };
+        let batch = batch.sign(self.post.context(), &self.post.key());
+        self.post.metrics().beats.inc();
+        self.post.notify(target, ControlNotice::Batch { sector, batch });
+    }
+
+    fn leave_batch(&mut self) {
+        let (now, stamp) = (self.post.now(), self.post.stamp());
+        let last: Vec<_> = self
+            .heartbeats
+            .iter_mut()
+            .map(|(sector, heartbeat)| (*sector, heartbeat.sender.leave_batch(now, stamp)))
+            .collect();
+        for (sector, batch) in last {
+            self.send(sector, batch);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Status listings of the mesh: the topology tree and the agent list.
+
+use mesh30k_api::mesh::{AgentRow, ClusterRow, MeshTree, SectorRow};
+use mesh30k_ledger::features::topology::{AgentRecord, SectorRecord};
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::freeze::FreezeView;
+use mesh30k_runtime::roster::Roster;
+use mesh30k_types::time::TimeUs;
+
+use super::handle::MeshHandle;
+
+/// A filter for listing agents.
+#[derive(Clone, Debug, Default)]
+pub struct AgentFilter {
+    /// Only agents in this sector.
+    pub sector: Option<SectorId>,
+    pub cluster: Option<ClusterId>,
+    /// Only agents on this host.
+    pub node: Option<NodeId>,
+    pub agent: Option<AgentId>,
+    /// Only agents of this class.
+    pub class: Option<AgentClass>,
+    /// Only agents in this registry state (`active`, `offline`, ..., or `unreported`).
+    pub state: Option<String>,
+    /// Maximum number of rows, or `None` for no limit.
+    pub limit: Option<usize>,
+}
+
+/// The state name for an agent without a report from its host.
+const UNREPORTED: &str = "unreported";
+
+const fn word(state: AgentState) -> &'static str {
+    match state {
+        AgentState::Active => "active",
+        AgentState::Degraded => "degraded",
+        AgentState::Offline => "offline",
+        AgentState::Quarantined => "quarantined",
+        AgentState::Frozen => "frozen",
+    }
+}
+
+impl MeshHandle {
+    /// Returns the tree of the whole mesh. Sectors that this node does not replicate are fetched from their voters
+    /// first.
+    pub async fn tree(&self) -> MeshTree {
+        self.refresh().await;
+        self.tree_now()
+    }
+
+    /// Returns the tree from local state, without contacting other nodes.
+    #[must_use]
+    pub fn tree_now(&self) -> MeshTree {
+        let (roster, now) = (self.roster(), self.now());
+        let sectors = roster.sectors.values().map(|record| self.sector_row(&roster, record, now)).collect();
+        MeshTree { sectors, ..MeshTree::default() }
+    }
+
+    /// Lists the agents in the whole mesh that match `filter`, sorted by id.
+    pub async fn agents(&self, filter: &AgentFilter) -> Vec<AgentRow> {
+        self.refresh().await;
+        let (roster, now, freezes) = (self.roster(), self.now(), self.freezes().view());
+        let wanted = roster.agents.values().filter(|agent| {
+            filter.sector.is_none_or(|sector| agent.cluster.sector == sector)
+                && filter.cluster.is_none_or(|cluster| agent.cluster == cluster)
+                && filter.node.is_none_or(|node| agent.node == node)
+                && filter.agent.is_none_or(|id| agent.id == id)
+                && filter.class.is_none_or(|class| agent.class == class)
+        });
+        let rows = wanted.map(|agent| self.agent_row(agent, &freezes, now));
+        let rows = rows.filter(|row| filter.state.as_ref().is_none_or(|state| *state == row.state));
+        rows.take(filter.limit.unwrap_or(usize::MAX)).collect()
+    }
+
+    fn sector_row(&self, roster: &Roster, record: &SectorRecord, now: TimeUs) -> SectorRow {
+        let sector = record.id;
+        let view = self.sectors().view(sector);
+        let active = view.iter().filter(|agent| view.state(agent, now) == AgentState::Active).count();
+        let coordinator = self.sectors().find_coordinator(sector);
+        let clusters = roster.clusters_of(sector);
+        let rows = clusters.map(|cluster| ClusterRow {
+            cluster: cluster.id,
+            lead: self.sectors().lead_of(cluster.id, now).map(|(node, _)| node),
+            deputy: self.sectors().lease_of(cluster.id).and_then(|lease| lease.deputy),
+            agents: cluster.agents.len(),
+        });
+        SectorRow {
+            sector,
+            voters: record.voters.clone(),
+            coordinator: coordinator.map(|coordinator| coordinator.node),
+            term: coordinator.map_or(0, |coordinator| coordinator.term),
+            agents: usize::try_from(record.agents).unwrap_or(usize::MAX),
+            active,
+            clusters: rows.collect(),
+        }
+    }
+
+    fn agent_row(&self, agent: &AgentRecord, freezes: &FreezeView, now: TimeUs) -> AgentRow {
+        let view = self.sectors().view(agent.cluster.sector);
+        let record = view.get(agent.id);
+        AgentRow {
+            agent: agent.id,
+            class: agent.class,
+            host: agent.node,
+            cluster: agent.cluster,
+            score: record.map(|record| u32::from(record.score)),
+            one_way_us_p50: record.map(|record| record.impedance.one_way_p50_us),
+            processing_us_p50: record.map(|record| record.impedance.processing_p50_us),
+            state: record.map_or(UNREPORTED, |record| word(view.state(record, now))).to_owned(),
+            frozen: freezes.is_frozen(agent.id, agent.cluster, now),
+        }
+    }
+}

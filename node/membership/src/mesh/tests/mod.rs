@@ -1,0 +1,190 @@
+//! In-process tests with several nodes: real gossip, lanes and Raft over a memory transport, and a ledger without
+//! consensus.
+
+pub(super) mod until;
+mod world;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
+use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId, TimeMs};
+use mesh30k_runtime::{access, lanes};
+
+use super::{FreezeError, FreezeHandle, MeshHandle};
+use until::until;
+use world::{AGENTS_EACH, TestNode, World};
+
+const SECTOR: SectorId = SectorId(0);
+const CLUSTER: ClusterId = ClusterId { sector: SECTOR, index: 0 };
+/// Nodes 1 to 4 host agents, and the first three are the sector's voters. Node 5 hosts no agents.
+const HOSTS: u64 = 4;
+
+fn active_in(mesh: &MeshHandle) -> usize {
+    mesh.tree_now().sectors.first().map_or(0, |sector| sector.active)
+}
+
+fn agreed_coordinator<'a>(nodes: impl IntoIterator<Item = &'a TestNode>) -> Option<(u64, NodeId)> {
+    let words: Option<BTreeSet<_>> = nodes.into_iter().map(|node| node.handle().coordinator_of(SECTOR)).collect();
+    let words = words?;
+    words.first().filter(|_| words.len() == 1).map(|word| (word.term, word.node))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sector_forms_and_fails_over_to_new_coordinator() {
+    let world = World::new(5, HOSTS);
+    let mut nodes = world.start().await;
+    let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
+    let forming = Duration::from_secs(15);
+    until("one coordinator, known to all", forming, || agreed_coordinator(&nodes).is_some()).await;
+    until("every replica shows every agent active", forming, || {
+        nodes.iter().take(4).all(|node| active_in(node.handle()) == all)
+    })
+    .await;
+    until("all replicas agree on the cluster lead", forming, || {
+        let leads: BTreeSet<_> = nodes.iter().take(4).map(|node| node.handle().lead_of(CLUSTER)).collect();
+        leads.len() == 1 && !leads.contains(&None)
+    })
+    .await;
+    let is_ready = |mesh: &MeshHandle| mesh.not_ready().is_empty() && mesh.unformed().is_empty();
+    until("all are ready", forming, || nodes.iter().all(|node| is_ready(node.handle()))).await;
+    let outsider = nodes.last().unwrap().handle().tree().await;
+    assert_eq!(
+        outsider.sectors.first().map(|sector| sector.active),
+        Some(all),
+        "a node without a replica fetches the sector"
+    );
+
+    let (term, dead) = agreed_coordinator(&nodes).unwrap();
+    let position = nodes.iter().position(|node| node.handle().me() == dead).unwrap();
+    let witness = nodes.iter().position(|node| node.handle().me() == NodeId(4)).unwrap();
+    let heard = nodes[witness].handle().sectors().committed(SECTOR, NodeId(4));
+    nodes.remove(position).crash().await;
+    until("a new coordinator is elected in a later term", Duration::from_secs(15), || {
+        agreed_coordinator(&nodes).is_some_and(|(later, node)| later > term && node != dead)
+    })
+    .await;
+    until("a live node leads the cluster and heartbeats resume", Duration::from_secs(20), || {
+        nodes.iter().filter(|node| node.handle().me() != NodeId(5)).all(|node| {
+            let mesh = node.handle();
+            mesh.lead_of(CLUSTER).is_some_and(|(lead, _)| lead != dead)
+                && mesh.sectors().committed(SECTOR, NodeId(4)) > heard
+        })
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_waits_for_failover_despite_reconnected_hosts() {
+    let mut nodes = World::new(5, HOSTS).start().await;
+    until("one coordinator, known to all", Duration::from_secs(15), || agreed_coordinator(&nodes).is_some()).await;
+    let (asker, (_, dead)) = (nodes[4].handle().clone(), agreed_coordinator(&nodes).unwrap());
+    nodes.remove(nodes.iter().position(|node| node.handle().me() == dead).unwrap()).crash().await;
+    until("the crashed coordinator is disconnected", Duration::from_secs(15), || !asker.post().reaches(dead)).await;
+    (1..=HOSTS).for_each(|host| asker.departures.note(NodeId(host)));
+
+    let plan = serde_json::from_value(serde_json::json!({ "strategy": "hold" })).unwrap();
+    let is_held = tokio::time::timeout(Duration::from_millis(900), asker.await_failover(&plan)).await.is_err();
+    assert!(is_held || asker.holder_of(Scope::Sector(SECTOR)) != Some(dead), "the plan would go to node {dead}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replacing_absent_voter_restores_fault_tolerance() {
+    let world = World::new(5, HOSTS);
+    let mut nodes = world.start().await;
+    let forming = Duration::from_secs(15);
+    until("one coordinator, known to all", forming, || agreed_coordinator(&nodes).is_some()).await;
+    assert_eq!(nodes[0].voters(), [1, 2, 3].into());
+    nodes.remove(1).crash().await;
+    world.say_away(&[1, 3], NodeId(2), &nodes);
+    let next = [1, 3, 4].into();
+    until("node 4 replaces node 2 as voter", Duration::from_secs(30), || {
+        nodes.iter().take(3).all(|node| node.voters() == next)
+    })
+    .await;
+    nodes.remove(1).crash().await;
+    let heard = nodes[0].handle().sectors().committed(SECTOR, NodeId(4));
+    until("two of three voters commit heartbeats without nodes 2 and 3", Duration::from_secs(30), || {
+        nodes[0].handle().sectors().committed(SECTOR, NodeId(4)) > heard
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn freeze_and_thaw_apply_everywhere_on_receipt() {
+    let world = World::new(3, 3);
+    let nodes = world.start().await;
+    until("all nodes are synchronised and agree on a coordinator", Duration::from_secs(15), || {
+        nodes.iter().all(|node| node.handle().clock().is_synced()) && agreed_coordinator(&nodes).is_some()
+    })
+    .await;
+    let is_frozen = |node: &TestNode| {
+        let mesh = node.handle();
+        mesh.freezes().view().covers(Scope::Cluster(CLUSTER), mesh.now())
+    };
+    let until_ms = TimeMs(mesh30k_runtime::clock::wall_ms() + 60_000);
+    let (scope, reason) = (Scope::Sector(SECTOR), "drill".to_owned());
+    let freeze = Operation::Freeze(Freeze { scope, reason: reason.clone(), until: until_ms });
+    let signed = world.signed(freeze, 0);
+    assert!(FreezeHandle::is_order(&signed));
+    nodes[0].handle().freezes().submit(signed.clone()).unwrap();
+    assert!(is_frozen(&nodes[0]), "the freeze applies immediately on the submitting node");
+    until("the freeze reaches all nodes", Duration::from_secs(3), || nodes.iter().all(is_frozen)).await;
+    let thaw = world.signed(Operation::Thaw(Thaw { scope, reason: reason.clone() }), 1);
+    nodes[1].handle().freezes().submit(thaw).unwrap();
+    until("the thaw reaches all nodes", Duration::from_secs(3), || nodes.iter().all(|node| !is_frozen(node))).await;
+    let _ = nodes[2].handle().freezes().on_gossip(&signed.to_bytes());
+    assert!(!is_frozen(&nodes[2]), "a recorded command must not be applied again");
+    let stranger = world.signed_by_non_operator(Operation::Thaw(Thaw { scope, reason }));
+    let refused = nodes[0].handle().freezes().submit(stranger);
+    assert!(matches!(refused, Err(FreezeError::Order(_))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_version_messages_are_rate_limited() {
+    let nodes = World::new(5, HOSTS).start().await;
+    let (asker, asked) = (nodes[4].handle().post().control(), nodes[0].handle().post().control().local_peer_id());
+    until("the two are connected", Duration::from_secs(60), || asker.is_connected(&asked)).await;
+    let ask = || asker.request(asked, lanes::CONTROL, vec![200_u8, 0].into(), Duration::from_secs(20));
+    let (per_minute, mut answered) = (access::CONTROL_STALE.quota.per_minute, 0);
+    let refusal = loop {
+        match ask().await {
+            Ok(_) => answered += 1,
+            Err(refusal) => break format!("{refusal:?}"),
+        }
+        // The rate limit window may roll over during the test.
+        assert!(answered <= 2 * per_minute, "the rate limit was not enforced");
+    };
+    assert!(answered > 0 && refusal.contains("other versions"), "after {answered}: {refusal}");
+    assert!(asker.is_connected(&asked), "a newer version must not cause a disconnect");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outdated_node_stops_hosting_and_leading() {
+    let nodes = World::new(5, HOSTS).start().await;
+    let (mesh, patience) = (nodes[0].handle(), Duration::from_secs(60));
+    let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
+    let lead = || mesh.lead_of(CLUSTER).map(|(lead, _)| lead);
+    until("all agents are active and led", patience, || active_in(mesh) == all && lead().is_some()).await;
+    let old = lead().unwrap_or(NodeId(HOSTS));
+    nodes.iter().find(|node| node.handle().me() == old).unwrap().leave_behind();
+    until("its agents have left", patience, || active_in(mesh) == all - AGENTS_EACH).await;
+    until("another node leads", patience, || lead().is_some_and(|lead| lead != old)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cancelled_fetch_does_not_block_later_ones() {
+    let nodes = World::new(5, HOSTS).start().await;
+    let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
+    until("a voter shows every agent active", Duration::from_secs(30), || active_in(nodes[0].handle()) == all).await;
+    let outsider = nodes[4].handle();
+    // Start a fetch and drop it, as the server does when an API client disconnects.
+    let _ = futures::FutureExt::now_or_never(outsider.sectors().refresh(SECTOR));
+    let fetched = async {
+        while active_in(outsider) < all {
+            outsider.sectors().refresh(SECTOR).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), fetched).await.expect("the sector is fetched again");
+}

@@ -1,0 +1,90 @@
+//! The ledger interface that the mesh service uses. It is a trait so that the service can be tested without a chain.
+
+use mesh30k_chain::{FinalBlockTip, LedgerHandle, SubmitError, TxStatus};
+use mesh30k_ledger::features::freeze::FreezeRecord;
+use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::query;
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{NodeId, TxId};
+use tokio::sync::watch;
+
+/// The ledger operations that the mesh service needs. All reads are at the last final block.
+pub trait MeshLedger: Send + Sync + 'static {
+    fn context(&self) -> ChainContext;
+
+    /// Subscribes to final blocks. The roster is updated before each notification.
+    fn finals(&self) -> watch::Receiver<FinalBlockTip>;
+
+    /// Returns the operators, who may freeze and thaw.
+    ///
+    /// # Errors
+    /// Fails if the ledger state cannot be read.
+    fn operators(&self) -> Result<Operators, StateError>;
+
+    /// Returns the active freezes.
+    ///
+    /// # Errors
+    /// Fails if the ledger state cannot be read.
+    fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError>;
+
+    /// Returns whether a transaction is in a final block, regardless of its outcome.
+    ///
+    /// # Errors
+    /// Fails if the ledger state cannot be read.
+    fn is_recorded(&self, id: &TxId) -> Result<bool, StateError>;
+
+    /// Returns whether a transaction was already executed. A node started from a snapshot lacks old blocks, so it
+    /// checks whether the nonce was consumed instead.
+    ///
+    /// # Errors
+    /// Fails if the ledger state cannot be read.
+    fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError>;
+
+    /// Returns the validators in order of preference as time source.
+    ///
+    /// # Errors
+    /// Fails if the ledger state cannot be read.
+    fn validators(&self) -> Result<Vec<NodeId>, StateError>;
+
+    /// Submits a transaction to the validators.
+    ///
+    /// # Errors
+    /// Fails if the ledger would reject the transaction or the mempool is full.
+    fn submit(&self, signed: SignedTransaction) -> Result<TxId, SubmitError>;
+}
+
+impl MeshLedger for LedgerHandle {
+    fn context(&self) -> ChainContext {
+        Self::context(self)
+    }
+
+    fn finals(&self) -> watch::Receiver<FinalBlockTip> {
+        Self::finals(self)
+    }
+
+    fn operators(&self) -> Result<Operators, StateError> {
+        self.read(|state| query::operators(state))
+    }
+
+    fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError> {
+        self.read(|state| query::freezes(state))
+    }
+
+    fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {
+        Ok(matches!(self.status_of(id)?, TxStatus::Final(..)))
+    }
+
+    fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
+        Self::is_past(self, signed)
+    }
+
+    fn validators(&self) -> Result<Vec<NodeId>, StateError> {
+        Ok(self.read(|state| query::validator_set(state))?.0.iter().map(|validator| validator.node).collect())
+    }
+
+    fn submit(&self, signed: SignedTransaction) -> Result<TxId, SubmitError> {
+        Self::submit(self, signed)
+    }
+}

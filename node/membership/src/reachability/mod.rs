@@ -1,0 +1,189 @@
+//! Reachability detection by dial-back, similar to libp2p's `autonat`.
+//!
+//! A node cannot detect locally whether other nodes can dial it, so it asks validators to try. The check repeats,
+//! because routers and addresses change.
+//!
+//! 1. The node asks two validators to dial it back, at its configured addresses or at its listening ports.
+//! 2. Their answers produce a [`Reachability`]: the reachable addresses and the NAT type.
+//! 3. If the node is unreachable and port mapping is enabled, it requests a mapping with NAT-PMP and checks again. A
+//!    node that is still unreachable listens through relays.
+//! 4. [`ReachabilityWatch`] publishes the latest result, and [`crate::join`] records the addresses on the ledger.
+//!
+//! An address is published only after a successful dial-back. If no validator answers, the previous result stays.
+//!
+//! See docs/guides/nat.md.
+
+mod finding;
+mod port_mapping;
+mod server;
+mod wire;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_api::status::NatKind;
+use mesh30k_chain::LedgerHandle;
+use mesh30k_config::P2pSettings;
+use mesh30k_ledger::query;
+use mesh30k_p2p::{AcceptError, Control, DIAL_BACK_TIMEOUT, PeerId, PeerInfo, ip_of, port_of};
+use mesh30k_runtime::supervise::spawn_restarted;
+use mesh30k_runtime::{lanes, shared_tick};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+pub use self::finding::Reachability;
+use self::port_mapping::PortMapping;
+use self::wire::{DialBackRequest, DialBackResponse};
+
+/// Number of validators asked per check. Two are needed to determine the NAT type.
+const WITNESSES: usize = 2;
+/// Retry interval until the first result arrives. It is short because registration waits for that result.
+const ASK_SOON: Duration = Duration::from_millis(250);
+/// Recheck interval after the result has changed. Packet loss can cause a wrong result, and a quick recheck corrects it
+/// before it reaches the ledger.
+const ASK_AGAIN: Duration = Duration::from_secs(4);
+/// Interval while the result is stable.
+const ASK_EVERY: Duration = Duration::from_secs(60);
+
+/// Watches the latest dial-back result. It is `None` until a validator has answered.
+pub type ReachabilityWatch = watch::Receiver<Option<Reachability>>;
+
+/// Starts the dial-back client and server.
+pub fn start(
+    ledger: &LedgerHandle,
+    control: &Control,
+    settings: &P2pSettings,
+    stop: &CancellationToken,
+) -> Result<ReachabilityWatch, AcceptError> {
+    let (found, findings) = watch::channel(None);
+    let (announced, may_map_ports) = (settings.announce.clone(), settings.port_mapping);
+    let asker = DialBackClient { ledger: ledger.clone(), control: control.clone(), announced, may_map_ports, found };
+    let kept = (asker, control.accept(lanes::DIAL_BACK)?, stop.clone());
+    spawn_restarted("reachability", kept, |(asker, inbox, stop)| {
+        Box::pin(async {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = asker.run() => {}
+                () = server::serve(inbox, &asker.ledger, &asker.control) => {}
+            }
+        })
+    });
+    Ok(findings)
+}
+
+struct DialBackClient {
+    ledger: LedgerHandle,
+    control: Control,
+    /// The public addresses configured by the operator, if any.
+    announced: Vec<String>,
+    may_map_ports: bool,
+    found: watch::Sender<Option<Reachability>>,
+}
+
+impl DialBackClient {
+    async fn run(&self) {
+        // Spread nodes across the validators. A node keeps using the same validators while they answer.
+        let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
+        let mut mapping = None;
+        loop {
+            let Some(finding) = self.find(first, &mut mapping).await else {
+                first = first.wrapping_add(1);
+                let is_known = self.found.borrow().is_some();
+                shared_tick::sleep(if is_known { ASK_AGAIN } else { ASK_SOON }).await;
+                continue;
+            };
+            // If the command queue is full, the next check retries.
+            let _ = self.control.listen_at_relays(finding.addresses.is_empty());
+            let is_news = self.found.send_replace(Some(finding.clone())).as_ref() != Some(&finding);
+            if is_news {
+                tracing::info!(reached_at = ?finding.addresses, nat = ?finding.nat, "reachability changed");
+            }
+            shared_tick::sleep(if is_news { ASK_AGAIN } else { ASK_EVERY }).await;
+        }
+    }
+
+    /// Checks reachability, and requests a port mapping if a NAT blocks inbound connections.
+    ///
+    /// The mapping is kept for as long as validators can dial through it.
+    async fn find(&self, first: usize, kept: &mut Option<PortMapping>) -> Option<Reachability> {
+        if !self.announced.is_empty() {
+            return self.measure(first, DialBackRequest::Announced(self.announced.clone())).await;
+        }
+        if let Some(mapping) = *kept {
+            // If the renewal fails, keep using the mapping. Its lifetime is long enough to survive one lost renewal.
+            return self.measure_mapped(first, mapping.ask().await.unwrap_or(mapping), kept).await;
+        }
+        let ports: BTreeSet<u16> = self.control.listen_addresses().iter().filter_map(port_of).collect();
+        let finding = self.measure(first, DialBackRequest::Ports(ports.iter().copied().collect())).await?;
+        let is_shut_in = finding.addresses.is_empty() && finding.nat != Some(NatKind::None);
+        if let Some(&port) = ports.first().filter(|_| self.may_map_ports && is_shut_in)
+            && let Some(mapping) = (PortMapping { internal: port, external: port }).ask().await
+        {
+            return self.measure_mapped(first, mapping, kept).await.or(Some(finding));
+        }
+        Some(finding)
+    }
+
+    async fn measure_mapped(
+        &self,
+        first: usize,
+        mapping: PortMapping,
+        kept: &mut Option<PortMapping>,
+    ) -> Option<Reachability> {
+        *kept = Some(mapping);
+        let finding = self.measure(first, DialBackRequest::Ports(vec![mapping.external])).await?;
+        kept.take_if(|_| finding.addresses.is_empty());
+        Some(finding)
+    }
+
+    async fn measure(&self, first: usize, question: DialBackRequest) -> Option<Reachability> {
+        let listening = self.control.listen_addresses();
+        let answers = join_all(self.witnesses(first)?.into_iter().map(|peer| self.ask(peer, &question))).await;
+        let answers: Vec<DialBackResponse> = answers.into_iter().flatten().collect();
+        Reachability::of(&question, &answers, &listening.iter().filter_map(ip_of).collect::<Vec<_>>())
+    }
+
+    /// Picks connected validators, starting at index `first`.
+    ///
+    /// Only validators in the widest available address scope are used: public, then LAN, then loopback. A validator on
+    /// the same LAN could confirm an address that other nodes cannot reach.
+    fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
+        let (roster, validators) = (self.ledger.roster(), self.ledger.read(|state| query::validator_set(state)).ok()?);
+        let peers = validators.0.iter().filter_map(|seat| roster.peer_of(seat.node));
+        let peers: Vec<PeerInfo> = peers.filter_map(|peer| self.control.peer(&peer)).collect();
+        let farthest = peers.iter().map(scope).max()?;
+        let mut connected: Vec<PeerId> = peers.iter().filter(|it| scope(it) == farthest).map(|it| it.peer).collect();
+        let turn = first.checked_rem(connected.len())?;
+        connected.rotate_left(turn);
+        connected.truncate(WITNESSES);
+        Some(connected)
+    }
+
+    async fn ask(&self, peer: PeerId, question: &DialBackRequest) -> Option<DialBackResponse> {
+        let body = postcard::to_stdvec(question).ok()?.into();
+        let answer = self.control.request(peer, lanes::DIAL_BACK, body, DIAL_BACK_TIMEOUT.saturating_mul(2)).await;
+        let answer: DialBackResponse = postcard::from_bytes(&answer.ok()?).ok()?;
+        // If the validator dialled this node by DNS name, it has no observed IP address and cannot test the ports.
+        // Discard its answer.
+        (answer.observed.is_some() || matches!(question, DialBackRequest::Announced(_))).then_some(answer)
+    }
+}
+
+/// The scope in which an IP address is valid.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum AddressScope {
+    Host,
+    Site,
+    Global,
+}
+
+fn scope(peer: &PeerInfo) -> AddressScope {
+    match ip_of(&peer.address) {
+        Some(ip) if ip.is_loopback() => AddressScope::Host,
+        Some(IpAddr::V4(ip)) if ip.is_private() => AddressScope::Site,
+        Some(IpAddr::V6(ip)) if ip.is_unique_local() => AddressScope::Site,
+        _ => AddressScope::Global,
+    }
+}

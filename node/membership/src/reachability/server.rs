@@ -1,0 +1,49 @@
+//! The dial-back server. A validator dials the requesting node and reports the result.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use mesh30k_chain::LedgerHandle;
+use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, dial_back, ip_of, port_of};
+use mesh30k_runtime::{access, supervise};
+use tokio::sync::Semaphore;
+
+use super::wire::{DialBackRequest, DialBackResponse};
+
+/// Maximum number of concurrent dial-backs.
+const AT_ONCE_MAX: usize = 64;
+
+/// Serves dial-back requests until the network shuts down.
+pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Control) {
+    let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
+    while let Some(mut inbound) = inbox.recv().await {
+        let Some(reply) = inbound.reply.take() else { continue };
+        let admit = || {
+            let pass = inbound.admit(&access::DIAL_BACK.quota).map_err(|over| over.to_string())?;
+            ledger.chain_status().is_validator.then_some(()).ok_or("this node is not a validator")?;
+            let question: DialBackRequest = postcard::from_bytes(&inbound.body).map_err(|error| error.to_string())?;
+            let peer = control
+                .peer(&inbound.peer)
+                .filter(|peer| !peer.is_relayed())
+                .ok_or("dial-back requires a direct connection, not a relayed one")?;
+            let place = Arc::clone(&places)
+                .try_acquire_owned()
+                .map_err(|_| "too many dial-back requests; try another validator")?;
+            Ok::<_, String>((peer, question, (pass, place)))
+        };
+        match admit() {
+            Ok((peer, question, held)) => drop(supervise::spawn("dial-back", async move {
+                let answer = try_dial_back(&peer, &question).await;
+                drop(held);
+                reply.send(postcard::to_stdvec(&answer).unwrap_or_default().into());
+            })),
+            Err(reason) => reply.refuse(&reason),
+        }
+    }
+}
+
+async fn try_dial_back(peer: &PeerInfo, question: &DialBackRequest) -> DialBackResponse {
+    let observed = ip_of(&peer.address).zip(port_of(&peer.address)).map(SocketAddr::from);
+    let addresses: Vec<Multiaddr> = question.addresses(observed).iter().filter_map(|text| text.parse().ok()).collect();
+    DialBackResponse { observed, is_reached: dial_back(peer, &addresses).await }
+}

@@ -1,0 +1,33 @@
+//! Messages on the "dial-back" lane.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// A dial-back request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum DialBackRequest {
+    /// Dial these ports at the requester's observed IP address.
+    Ports(Vec<u16>),
+    /// Dial these multiaddresses, taken from the requester's configuration.
+    Announced(Vec<String>),
+}
+
+/// A validator's dial-back result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct DialBackResponse {
+    /// The requester's address, as seen by the validator.
+    pub(super) observed: Option<SocketAddr>,
+    pub(super) is_reached: bool,
+}
+
+impl DialBackRequest {
+    /// Returns the multiaddresses to dial for a requester seen at `observed`.
+    pub(super) fn addresses(&self, observed: Option<SocketAddr>) -> Vec<String> {
+        let at = |port: &u16| Some(mesh30k_p2p::tcp_address(observed?.ip(), *port).to_string());
+        match self {
+            Self::Ports(ports) => ports.iter().filter_map(at).collect(),
+            Self::Announced(addresses) => addresses.clone(),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Fetches sector updates and the current coordinator from a sector's voters.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_ledger::types::{NodeId, SectorId};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::lead::SectorDelta;
+
+use super::handle::{FetchKind, SectorHandle};
+use super::hedged::first_success;
+use super::replica::Trust;
+use super::{members, paging};
+use crate::control::{ControlAnswer, ControlRequest, Coordinator};
+
+/// Timeout of one request to a voter.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Cache lifetime (2 s) for a sector that this node does not replicate.
+pub(super) const FRESH_US: i64 = 2_000_000;
+/// Maximum number of pages per fetch. This covers one minute of heartbeats from 3,000 agents, even if every report
+/// changes.
+const PAGES_MAX: usize = 16;
+/// Maximum number of sectors fetched concurrently.
+const FETCHES_AT_ONCE: usize = 16;
+
+impl SectorHandle {
+    /// Refreshes the local replica of a sector, unless this node votes in the sector or a refresh is already running.
+    pub async fn refresh(&self, sector: SectorId) {
+        if self.voter_state(sector).is_some() {
+            return;
+        }
+        let Some(_running) = self.begin(sector, FetchKind::Delta) else { return };
+        first_success(self.voters_to_query(sector), |node| self.fetch_from(node, sector, self.version(sector))).await;
+    }
+
+    /// Refreshes stale cached sectors (older than two seconds). Continuously replicated sectors are skipped.
+    pub async fn refresh_all(&self) {
+        let (now, kept) = (self.now(), self.kept());
+        let is_stale = |sector: &SectorId| {
+            self.refreshed(*sector).is_none_or(|at| !kept.contains(sector) && now.since_us(at) > FRESH_US)
+        };
+        let stale: Vec<SectorId> = self.roster().sectors.keys().copied().filter(is_stale).collect();
+        for some in stale.chunks(FETCHES_AT_ONCE) {
+            join_all(some.iter().map(|sector| self.refresh(*sector))).await;
+        }
+    }
+
+    /// Asks the sector's voters in turn for its coordinator, until one knows it.
+    pub(super) async fn ask_who_leads(&self, sector: SectorId) {
+        let Some(_running) = self.begin(sector, FetchKind::Leader) else { return };
+        let ask = |node| async move {
+            let answer = self.post().ask(node, ControlRequest::WhoLeads(sector), ASK_TIMEOUT).await;
+            matches!(answer, Ok(ControlAnswer::Leads(Some(coordinator))) if self.hear(sector, coordinator))
+        };
+        first_success(self.voters_to_query(sector), ask).await;
+    }
+
+    /// Answers a peer's request for sector updates. A voter answers from its own state, and other nodes from their
+    /// replica.
+    pub(crate) fn answer_delta_request(&self, sector: SectorId, after: FencingToken) -> ControlAnswer {
+        match self.delta(sector, after) {
+            Some(mut delta) => {
+                let has_more = paging::cut(&mut delta);
+                ControlAnswer::Delta { delta, has_more, coordinator: self.coordinator_of(sector) }
+            }
+            None => ControlAnswer::Refused(format!("this node has no state for sector {sector}")),
+        }
+    }
+
+    /// Returns the coordinator to report to a peer.
+    ///
+    /// After a restart, this node may still be cached as the coordinator. It reports itself only once it is acting in
+    /// that role again.
+    pub(crate) fn who_leads(&self, sector: SectorId) -> Option<Coordinator> {
+        self.coordinator_of(sector).filter(|it| it.node != self.me() || self.coordinated().contains(&sector))
+    }
+
+    /// Fetches one page of updates, and returns whether more pages follow.
+    async fn page_from(&self, node: NodeId, sector: SectorId, after: FencingToken) -> Option<(SectorDelta, bool)> {
+        let answer = self.post().ask(node, ControlRequest::Delta { sector, after }, ASK_TIMEOUT).await;
+        match answer.inspect_err(|error| tracing::debug!(%error, %sector, "failed to fetch sector update")).ok()? {
+            ControlAnswer::Delta { delta, has_more, coordinator } if delta.sector == sector => {
+                if let Some(coordinator) = coordinator {
+                    self.hear(sector, coordinator);
+                }
+                Some((delta, has_more))
+            }
+            _ => None,
+        }
+    }
+
+    /// Fetches updates from `node` and returns whether the replica is now up to date.
+    ///
+    /// All pages are applied at once. Early pages hold only old heartbeats, so applying them alone would make hosts
+    /// appear offline.
+    async fn fetch_from(&self, node: NodeId, sector: SectorId, after: FencingToken) -> bool {
+        let Some((mut delta, mut has_more)) = self.page_from(node, sector, after).await else { return false };
+        let rest = async {
+            let mut pages = 1;
+            while has_more
+                && pages < PAGES_MAX
+                && let Some((page, more)) = self.page_from(node, sector, delta.to).await
+            {
+                paging::append(&mut delta, page);
+                (has_more, pages) = (more, pages + 1);
+            }
+        };
+        tokio::time::timeout(ASK_TIMEOUT, rest).await.ok();
+        let host_key = |host| self.post().host_key(host);
+        let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
+        match self.follow(delta, trust, self.now()) {
+            Ok(_) => !has_more,
+            Err(error) => {
+                tracing::debug!(%error, %sector, %node, "failed to apply fetched sector update");
+                false
+            }
+        }
+    }
+
+    /// Records a coordinator reported by a peer, provided that it is a voter of the sector.
+    fn hear(&self, sector: SectorId, coordinator: Coordinator) -> bool {
+        members::voters(&self.roster(), sector).contains(&coordinator.node) && self.on_leader(sector, coordinator)
+    }
+
+    /// Returns the voters in query order. Connected voters come first, and the coordinator breaks ties.
+    fn voters_to_query(&self, sector: SectorId) -> Vec<NodeId> {
+        let leader = self.coordinator_of(sector).map(|coordinator| coordinator.node);
+        let mut voters: Vec<NodeId> = members::voters(&self.roster(), sector).to_vec();
+        voters.retain(|voter| *voter != self.me());
+        voters.sort_by_key(|voter| (!self.post().reaches(*voter), Some(*voter) != leader, *voter));
+        voters
+    }
+}

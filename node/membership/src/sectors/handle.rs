@@ -1,0 +1,441 @@
+//! This node's view of the sectors: its replicas, the known coordinators and its own voter state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::ArcSwap;
+use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope, SectorId};
+use mesh30k_membership_core::conflict::ConflictCounts;
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::health::SectorHealth;
+use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, SectorDelta, Tenure};
+use mesh30k_membership_core::registry::{AGENT_OFFLINE_AFTER_US, GoneHost, RegistryView, SectorSummary, SectorView};
+use mesh30k_runtime::roster::Roster;
+use mesh30k_types::time::TimeUs;
+use tokio::sync::watch;
+
+use super::app::SharedVoterState;
+use super::leaders::{Leaders, SectorLeadership};
+use super::members;
+use super::published::PublishedRegistry;
+use super::replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
+use super::store::SliStore;
+use crate::control::{Coordinator, MeshTransport};
+use crate::health::HealthHandle;
+
+/// The leases of all known sectors.
+pub type SectorLeases = BTreeMap<SectorId, LeaseTable>;
+
+/// A kind of background request to voters. At most one of each kind runs per sector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FetchKind {
+    Delta,
+    Leader,
+}
+
+#[derive(Default)]
+struct Replicas {
+    replicas: BTreeMap<SectorId, Replica>,
+    /// Sectors that are continuously replicated. The others are fetched on demand.
+    kept: BTreeSet<SectorId>,
+    fetches_running: BTreeSet<(SectorId, FetchKind)>,
+}
+
+struct Inner {
+    post: MeshTransport,
+    health: HealthHandle,
+    sli_store: SliStore,
+    is_retired: AtomicBool,
+    copies: Mutex<Replicas>,
+    leaders: Mutex<Leaders>,
+    voter_states: Mutex<BTreeMap<SectorId, SharedVoterState>>,
+    coordinated: Mutex<BTreeSet<SectorId>>,
+    registry: PublishedRegistry,
+    leases: ArcSwap<SectorLeases>,
+    changes: watch::Sender<u64>,
+    /// Sectors queued for a coordinator lookup after a cache miss.
+    wanted: Mutex<BTreeSet<SectorId>>,
+}
+
+/// A handle to this node's view of the sectors. Clones share the same state. Reading views and leases never blocks.
+#[derive(Clone)]
+pub struct SectorHandle(Arc<Inner>);
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Marks a background request as running; see [`SectorHandle::begin`].
+pub(super) struct FetchGuard<'a> {
+    sectors: &'a SectorHandle,
+    fetch: (SectorId, FetchKind),
+}
+
+impl Drop for FetchGuard<'_> {
+    fn drop(&mut self) {
+        lock(&self.sectors.0.copies).fetches_running.remove(&self.fetch);
+    }
+}
+
+impl SectorHandle {
+    pub(super) fn new(post: MeshTransport, sli_store: SliStore) -> Self {
+        Self(Arc::new(Inner {
+            post,
+            health: HealthHandle::default(),
+            sli_store,
+            is_retired: AtomicBool::new(false),
+            copies: Mutex::default(),
+            leaders: Mutex::default(),
+            voter_states: Mutex::default(),
+            coordinated: Mutex::default(),
+            registry: PublishedRegistry::new(),
+            leases: ArcSwap::from_pointee(SectorLeases::new()),
+            changes: watch::Sender::new(0),
+            wanted: Mutex::default(),
+        }))
+    }
+
+    pub(crate) fn post(&self) -> &MeshTransport {
+        &self.0.post
+    }
+
+    pub(crate) fn health(&self) -> &HealthHandle {
+        &self.0.health
+    }
+
+    pub fn sli_store(&self) -> &SliStore {
+        &self.0.sli_store
+    }
+
+    /// Returns whether this node is retired: it has stopped hosting agents and leading clusters because its software is
+    /// outdated.
+    ///
+    /// A retired node keeps voting, because a Raft group would lose its quorum if two of its three voters left.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.0.is_retired.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn retire(&self) {
+        self.0.is_retired.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn me(&self) -> NodeId {
+        self.0.post.me()
+    }
+
+    pub(crate) fn now(&self) -> TimeUs {
+        self.0.post.now()
+    }
+
+    pub(crate) fn roster(&self) -> Arc<Roster> {
+        self.0.post.roster().load()
+    }
+
+    /// Returns the registry of all known sectors, each at its own log position.
+    #[must_use]
+    pub fn registry(&self) -> Arc<RegistryView> {
+        self.0.registry.load()
+    }
+
+    /// Returns the leases of all known sectors.
+    #[must_use]
+    pub fn leases(&self) -> Arc<SectorLeases> {
+        self.0.leases.load_full()
+    }
+
+    /// Returns the registry of one sector. It is empty if the sector is unknown.
+    #[must_use]
+    pub fn view(&self, sector: SectorId) -> Arc<SectorView> {
+        let known = self.0.registry.read(|registry| registry.sector(sector).map(Arc::clone));
+        known.unwrap_or_else(|| Arc::new(SectorView::empty(sector)))
+    }
+
+    /// Returns the hosts of a sector that are offline at `now`. The list is empty if the local replica is stale.
+    #[must_use]
+    pub fn gone(&self, sector: SectorId, now: TimeUs) -> Vec<GoneHost> {
+        let is_known = self.refreshed(sector).is_some_and(|at| now.since_us(at) < AGENT_OFFLINE_AFTER_US);
+        if is_known { self.view(sector).gone(now) } else { Vec::new() }
+    }
+
+    /// Returns the quarantined agents in the sectors that this node replicates.
+    #[must_use]
+    pub fn quarantined(&self) -> BTreeSet<AgentId> {
+        let copies = lock(&self.0.copies);
+        let kept = copies.kept.iter().filter_map(|sector| copies.replicas.get(sector));
+        kept.flat_map(|replica| replica.registry().quarantined()).collect()
+    }
+
+    /// Returns the total conflict counts from the latest summary of each sector.
+    #[must_use]
+    pub fn conflict_counts(&self) -> ConflictCounts {
+        lock(&self.0.leaders).conflict_counts()
+    }
+
+    /// Returns the log position of the local replica of a sector.
+    #[must_use]
+    pub fn version(&self, sector: SectorId) -> FencingToken {
+        lock(&self.0.copies).replicas.get(&sector).map_or(FencingToken::NONE, Replica::version)
+    }
+
+    /// Returns the last known coordinator of a sector.
+    #[must_use]
+    pub fn coordinator_of(&self, sector: SectorId) -> Option<Coordinator> {
+        lock(&self.0.leaders).get(sector).map(|leading| leading.coordinator)
+    }
+
+    /// Returns the last known coordinator of a sector. If none is known, schedules a request that asks the sector's
+    /// voters.
+    pub(crate) fn find_coordinator(&self, sector: SectorId) -> Option<Coordinator> {
+        let known = self.coordinator_of(sector);
+        if known.is_none() {
+            lock(&self.0.wanted).insert(sector);
+        }
+        known
+    }
+
+    /// Drains the sectors that are queued for a coordinator lookup.
+    pub(super) fn take_wanted(&self) -> BTreeSet<SectorId> {
+        std::mem::take(&mut lock(&self.0.wanted))
+    }
+
+    /// Returns a sector's known coordinator and latest summary.
+    #[must_use]
+    pub fn leading(&self, sector: SectorId) -> Option<SectorLeadership> {
+        lock(&self.0.leaders).get(sector).cloned()
+    }
+
+    /// Returns the time at which a sector's coordinator was last confirmed.
+    pub(super) fn leader_heard(&self, sector: SectorId) -> Option<TimeUs> {
+        lock(&self.0.leaders).get(sector).map(|leading| leading.heard)
+    }
+
+    /// Returns the sectors that this node currently coordinates.
+    #[must_use]
+    pub fn coordinated(&self) -> BTreeSet<SectorId> {
+        lock(&self.0.coordinated).clone()
+    }
+
+    /// Returns the sectors that this node continuously replicates.
+    #[must_use]
+    pub fn kept(&self) -> BTreeSet<SectorId> {
+        lock(&self.0.copies).kept.clone()
+    }
+
+    /// Returns the lead of a cluster at `now`.
+    #[must_use]
+    pub fn lead_of(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
+        self.0.leases.load().get(&cluster.sector)?.holder(cluster, now)
+    }
+
+    /// Returns the latest known lease of a cluster.
+    #[must_use]
+    pub fn lease_of(&self, cluster: ClusterId) -> Option<Lease> {
+        self.0.leases.load().get(&cluster.sector)?.get(cluster).copied()
+    }
+
+    /// Returns the clusters that `node` leads at `now`.
+    #[must_use]
+    pub fn led_by(&self, node: NodeId, now: TimeUs) -> BTreeMap<ClusterId, Tenure> {
+        self.0.leases.load().values().flat_map(|leases| leases.held_by(node, now)).collect()
+    }
+
+    /// Checks that `node` leads `cluster` under `tenure` at `now`.
+    ///
+    /// # Errors
+    /// Returns [`LeaseError`] if the tenure is stale or not currently held.
+    pub fn check_tenure(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        tenure: Tenure,
+        now: TimeUs,
+    ) -> Result<(), LeaseError> {
+        self.0.leases.load().get(&cluster.sector).map_or(Ok(()), |leases| leases.check(cluster, node, tenure, now))
+    }
+
+    /// Subscribes to changes of topology, leases and leadership.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changes.subscribe()
+    }
+
+    /// Returns the latest known committed sequence number of `host`, or 0 if there is none.
+    pub(crate) fn committed(&self, sector: SectorId, host: NodeId) -> u64 {
+        let copies = lock(&self.0.copies);
+        copies.replicas.get(&sector).map_or(0, |replica| replica.registry().batches().newest_sequence(host))
+    }
+
+    /// Returns the changes in the local replica after position `after`, or `None` if there is no replica.
+    pub(super) fn delta(&self, sector: SectorId, after: FencingToken) -> Option<SectorDelta> {
+        let copies = lock(&self.0.copies);
+        let replica = copies.replicas.get(&sector)?;
+        replica.refreshed()?;
+        let batches = replica.registry().since(after).iter().map(|batch| (**batch).clone()).collect();
+        let leases = replica.leases().iter().filter(|lease| lease.fencing > after).copied().collect();
+        let quarantine = replica.registry().quarantine().after(after);
+        Some(SectorDelta { sector, from: after, to: replica.version().max(after), batches, leases, quarantine })
+    }
+
+    /// Returns this node's replicated state of `sector`, or `None` if it is not a voter there.
+    pub fn voter_state(&self, sector: SectorId) -> Option<SharedVoterState> {
+        lock(&self.0.voter_states).get(&sector).cloned()
+    }
+
+    pub(crate) fn voter_states(&self) -> Vec<(SectorId, SharedVoterState)> {
+        lock(&self.0.voter_states).iter().map(|(sector, voter_state)| (*sector, voter_state.clone())).collect()
+    }
+
+    pub(super) fn add_voter_state(&self, sector: SectorId, voter_state: SharedVoterState) {
+        lock(&self.0.voter_states).insert(sector, voter_state);
+    }
+
+    pub(super) fn remove_voter_state(&self, sector: SectorId) {
+        lock(&self.0.voter_states).remove(&sector);
+        if self.coordinated().contains(&sector) {
+            self.post().metrics().set_leads("coordinator", self.count_coordinated(sector, false));
+        }
+    }
+
+    /// Applies a sector update and publishes the new view.
+    pub(super) fn follow(
+        &self,
+        delta: SectorDelta,
+        trust: Trust<'_>,
+        now: TimeUs,
+    ) -> Result<AppliedDelta, ApplyDeltaError> {
+        let sector = delta.sector;
+        let mut copies = lock(&self.0.copies);
+        let copies = &mut *copies;
+        let roster = self.roster();
+        let replica = copies.replicas.entry(sector).or_insert_with(|| new_replica(&roster, sector));
+        let fencings: BTreeMap<ClusterId, FencingToken> =
+            replica.leases().iter().map(|lease| (lease.cluster, lease.fencing)).collect();
+        let taken = replica.follow(delta, trust, now)?;
+        if copies.kept.contains(&sector) {
+            taken.sent.iter().for_each(|sent| self.0.post.metrics().observe_visible(now.since_us(*sent)));
+        }
+        if taken.unsigned > 0 {
+            tracing::warn!(%sector, batches = taken.unsigned, "sector update has heartbeat batches without a valid host signature");
+        }
+        if taken.is_new {
+            self.publish(replica);
+            if replica.leases().iter().any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing)) {
+                self.bump();
+            }
+        }
+        Ok(taken)
+    }
+
+    /// Handles a topology change: updates each replica's agent registrations and each coordinator's candidates for
+    /// cluster lead.
+    pub(super) fn on_topology(&self, roster: &Roster) {
+        let now = self.now();
+        {
+            let mut copies = lock(&self.0.copies);
+            copies.kept = roster.sectors_replicated_by(self.me());
+            for sector in copies.kept.clone() {
+                copies.replicas.entry(sector).or_insert_with(|| Replica::new(sector));
+            }
+            for (sector, replica) in &mut copies.replicas {
+                replica.set_registrations(members::registrations(roster, *sector));
+                self.publish(replica);
+            }
+        }
+        for (sector, voter_state) in self.voter_states() {
+            let (clusters, others) = members::candidates(roster, sector);
+            {
+                let coordinator = &mut voter_state.lock().coordinator;
+                coordinator.set_members(clusters, others, now);
+                coordinator.set_sectors(roster.sectors.len());
+            }
+            voter_state.wake();
+        }
+        self.bump();
+    }
+
+    /// Records a sector's coordinator. Returns `false` if the claim is stale.
+    pub(super) fn on_leader(&self, sector: SectorId, coordinator: Coordinator) -> bool {
+        let mut leaders = lock(&self.0.leaders);
+        let before = leaders.get(sector).map(|leading| leading.coordinator);
+        let accepted = leaders.on_claim(sector, coordinator, self.now());
+        drop(leaders);
+        if accepted && before != Some(coordinator) {
+            tracing::info!(%sector, node = %coordinator.node, term = coordinator.term, "sector has a new coordinator");
+            self.bump();
+        }
+        accepted
+    }
+
+    /// Records a coordinator's summary. Returns `false` if it is stale.
+    pub(super) fn on_summary(&self, coordinator: Coordinator, summary: SectorSummary) -> bool {
+        self.on_leader(summary.sector, coordinator)
+            && lock(&self.0.leaders).on_summary(coordinator, summary, self.now())
+    }
+
+    /// Records the health report from an accepted summary.
+    pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
+        let Some(mut health) = health else { return };
+        let roster = self.roster();
+        let is_in_sector = |scope| match scope {
+            Scope::Global => false,
+            Scope::Sector(id) => id == sector,
+            Scope::Cluster(id) => id.sector == sector && roster.clusters.contains_key(&id),
+            Scope::Agent(id) => roster.agents.get(&id).is_some_and(|agent| agent.cluster.sector == sector),
+        };
+        health.confine(is_in_sector, |host| {
+            roster.nodes.get(&host).is_some_and(|node| node.record.sector == Some(sector))
+        });
+        // Avoid a thundering herd when a coordinator has a new breaker command. Coordinators fetch commands from each
+        // other. Other nodes fetch only from their own coordinator, unless it is silent.
+        let kept = self.kept();
+        let is_orphan = kept.is_subset(&self.health().view().silent);
+        let compares_orders = kept.contains(&sector) || is_orphan || !self.coordinated().is_empty();
+        self.health().on_sector_health(self.now(), sector, *health, compares_orders);
+    }
+
+    /// Records whether this node coordinates a sector, and returns the number of sectors that it now coordinates.
+    pub(super) fn count_coordinated(&self, sector: SectorId, leads: bool) -> i64 {
+        let mut coordinated = lock(&self.0.coordinated);
+        if leads {
+            coordinated.insert(sector);
+        } else {
+            coordinated.remove(&sector);
+        }
+        let count = i64::try_from(coordinated.len()).unwrap_or(i64::MAX);
+        drop(coordinated);
+        self.bump();
+        count
+    }
+
+    /// Returns the time at which the local replica of a sector was last known to be up to date.
+    pub fn refreshed(&self, sector: SectorId) -> Option<TimeUs> {
+        lock(&self.0.copies).replicas.get(&sector)?.refreshed()
+    }
+
+    /// Marks a background request as running until the guard is dropped. Returns `None` if it is already running.
+    ///
+    /// A guard is needed for cancellation safety: the request's future is dropped if an API client disconnects.
+    pub(super) fn begin(&self, sector: SectorId, kind: FetchKind) -> Option<FetchGuard<'_>> {
+        let is_new = lock(&self.0.copies).fetches_running.insert((sector, kind));
+        is_new.then(|| FetchGuard { sectors: self, fetch: (sector, kind) })
+    }
+
+    fn publish(&self, replica: &Replica) {
+        let view = replica.registry().view();
+        self.0.registry.publish(view);
+        let mut leases = SectorLeases::clone(&self.0.leases.load());
+        leases.insert(view.sector(), replica.leases().clone());
+        self.0.leases.store(Arc::new(leases));
+    }
+
+    fn bump(&self) {
+        self.0.changes.send_modify(|count| *count = count.wrapping_add(1));
+    }
+}
+
+fn new_replica(roster: &Roster, sector: SectorId) -> Replica {
+    let mut replica = Replica::new(sector);
+    replica.set_registrations(members::registrations(roster, sector));
+    replica
+}

@@ -1,0 +1,92 @@
+//! Pure queries on the ledger's roster: agent registrations, cluster lead candidates and heartbeat routing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
+use mesh30k_membership_core::registry::{AgentRegistration, SectorView};
+use mesh30k_runtime::roster::Roster;
+use mesh30k_types::time::TimeUs;
+
+/// Absence threshold (six hours). A host counts as absent for a day if it has been silent this long when the day ends.
+const AWAY_AFTER_US: i64 = 6 * 3_600 * 1_000_000;
+
+/// Maps each cluster of a sector to its hosts and their agent counts in that cluster.
+pub type ClusterHosts = BTreeMap<ClusterId, BTreeMap<NodeId, u32>>;
+
+/// Returns a sector's agent registrations from the ledger.
+#[must_use]
+pub fn registrations(roster: &Roster, sector: SectorId) -> Vec<AgentRegistration> {
+    let here = roster.clusters_of(sector);
+    let agents = here.flat_map(|cluster| &cluster.agents).filter_map(|agent| roster.agents.get(agent));
+    agents
+        .filter_map(|agent| {
+            let host = roster.nodes.get(&agent.node)?;
+            Some(AgentRegistration {
+                agent: agent.id,
+                class: agent.class,
+                host: agent.node,
+                cluster: agent.cluster,
+                capabilities: agent.capabilities,
+                region: host.record.region,
+            })
+        })
+        .collect()
+}
+
+/// Returns the candidates for cluster lead. The first value lists each cluster's hosts. The second lists the fallbacks:
+/// the sector's nodes and voters.
+///
+/// Only nodes that can be dialled are included.
+#[must_use]
+pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BTreeSet<NodeId>) {
+    let mut clusters = ClusterHosts::new();
+    for registration in registrations(roster, sector) {
+        let agents = clusters.entry(registration.cluster).or_default().entry(registration.host).or_insert(0);
+        *agents = agents.saturating_add(1);
+    }
+    clusters.values_mut().for_each(|hosts| hosts.retain(|host, _| roster.is_reachable(*host)));
+    let record = roster.sectors.get(&sector);
+    let others = record.into_iter().flat_map(|record| record.nodes.iter().chain(&record.voters)).copied();
+    (clusters, others.filter(|node| roster.is_reachable(*node)).collect())
+}
+
+/// Returns the host's assigned cluster in `sector`, which is the cluster of its first agent there. The host sends its
+/// heartbeats to that cluster's lead.
+#[must_use]
+pub fn assigned_cluster(roster: &Roster, host: NodeId, sector: SectorId) -> Option<ClusterId> {
+    roster.hosted_by(host).map(|agent| agent.cluster).find(|cluster| cluster.sector == sector)
+}
+
+/// Returns the hosts that send their heartbeats to the lead of `cluster`.
+#[must_use]
+pub fn assigned_hosts(roster: &Roster, cluster: ClusterId) -> BTreeSet<NodeId> {
+    let agents = roster.clusters.get(&cluster).map(|record| record.agents.as_slice()).unwrap_or_default();
+    let hosts: BTreeSet<NodeId> =
+        agents.iter().filter_map(|agent| roster.agents.get(agent)).map(|agent| agent.node).collect();
+    hosts.into_iter().filter(|host| assigned_cluster(roster, *host, cluster.sector) == Some(cluster)).collect()
+}
+
+/// Returns the sector's nodes that have sent no heartbeat for `AWAY_AFTER_US`. Voters report them to the ledger once
+/// per day.
+#[must_use]
+pub fn away(roster: &Roster, view: &SectorView, now: TimeUs) -> BTreeSet<NodeId> {
+    let is_there = |node: &NodeId| {
+        let heard = view.host(*node).map(|heartbeat| heartbeat.last_heartbeat.wall);
+        heard.is_some_and(|heard| now.since_us(heard) < AWAY_AFTER_US)
+    };
+    let nodes = roster.sectors.get(&view.sector()).map(|record| record.nodes.as_slice()).unwrap_or_default();
+    nodes.iter().filter(|node| !is_there(node)).copied().collect()
+}
+
+/// Returns the voters of a sector's Raft group.
+#[must_use]
+pub fn voters(roster: &Roster, sector: SectorId) -> &[NodeId] {
+    roster.sectors.get(&sector).map(|record| record.voters.as_slice()).unwrap_or_default()
+}
+
+/// Returns whether a sector has non-voting nodes. Such nodes receive sector updates by gossip.
+#[must_use]
+pub(super) fn has_followers(roster: &Roster, sector: SectorId) -> bool {
+    let record = roster.sectors.get(&sector);
+    record.is_some_and(|record| record.nodes.iter().any(|node| !record.voters.contains(node)))
+}

@@ -1,0 +1,40 @@
+//! Sector replication: the Raft groups that this node votes in, its replicas of sector state, and coordinator
+//! discovery.
+//!
+//! Each sector tracks its agents' live state in its own Raft group, so that heartbeats stay off the ledger. The ledger
+//! names the group's voters. The Raft leader is the sector's coordinator: it commits heartbeats and cluster leases, and
+//! gossips the changes.
+//!
+//! - [`SectorService`] joins and leaves groups and gossip topics as the ledger's topology changes.
+//! - [`Replica`] holds one sector's registry and leases.
+//! - [`SectorHandle`] gives other services non-blocking access to that state.
+//!
+//! A node follows its own sectors by gossip, detects gaps, and fetches missing updates from the voters. For other
+//! sectors it tracks only the coordinator and summary, and fetches details on demand.
+//!
+//! Heartbeat batches received from a peer are verified against the host keys on the ledger. A published view never
+//! moves back to an older version, and claims from an older term are ignored.
+
+mod app;
+mod fetch;
+mod gossip;
+mod handle;
+mod hedged;
+mod leaders;
+mod members;
+mod paging;
+mod published;
+mod replica;
+mod service;
+mod slis;
+mod store;
+mod voter;
+
+pub use app::SharedVoterState;
+pub use handle::{SectorHandle, SectorLeases};
+pub use leaders::SectorLeadership;
+pub use members::{ClusterHosts, assigned_cluster, assigned_hosts, away, registrations, voters};
+pub use published::PublishedRegistry;
+pub use replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
+pub use service::{LeftBehind, SectorParts, SectorService};
+pub use store::SliStore;

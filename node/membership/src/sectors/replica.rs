@@ -1,0 +1,194 @@
+//! A sans-IO replica of one sector: its registry and leases, built from incremental updates.
+
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::types::{NodeId, SectorId};
+use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::heartbeat::VerifiedBatch;
+use mesh30k_membership_core::lead::{LeaseTable, SectorDelta};
+use mesh30k_membership_core::registry::{AgentRegistration, Registry, RegistryError};
+use mesh30k_types::time::TimeUs;
+
+/// An error from applying a sector update.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ApplyDeltaError {
+    /// The update leaves a gap after the replica's version, or is for another sector.
+    #[error("sector update rejected")]
+    Registry(#[from] RegistryError),
+    /// The update contains a batch from a host that is not in the local ledger yet.
+    #[error("sector update has a batch from host {host}, which is not in the local ledger yet")]
+    UnknownHost { host: NodeId },
+}
+
+/// The result of applying a sector update.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AppliedDelta {
+    /// Whether the replica changed.
+    pub is_new: bool,
+    /// Number of batches skipped for lack of a valid host signature.
+    pub unsigned: u64,
+    /// The send times of the newly applied batches. Empty for a sector's first update, because its batches are
+    /// historical.
+    pub sent: Vec<TimeUs>,
+}
+
+/// Whether the signatures in an update still need to be verified.
+#[derive(Clone, Copy)]
+pub enum Trust<'a> {
+    /// The update comes from this node's own voter, which has already applied it.
+    OwnVoter,
+    /// The update comes from a peer, so every host signature is verified against the ledger.
+    Checked {
+        context: &'a ChainContext,
+        /// Looks up a host's public key in the ledger.
+        host_key: &'a dyn Fn(NodeId) -> Option<PublicKey>,
+    },
+}
+
+/// A local replica of one sector's registry and leases.
+#[derive(Clone, Debug)]
+pub struct Replica {
+    registry: Registry,
+    leases: LeaseTable,
+    /// The time at which the replica was last known to match a voter. `None` before the first update.
+    refreshed: Option<TimeUs>,
+}
+
+impl Replica {
+    /// Creates an empty replica of `sector`.
+    #[must_use]
+    pub fn new(sector: SectorId) -> Self {
+        Self { registry: Registry::new(sector), leases: LeaseTable::new(), refreshed: None }
+    }
+
+    #[must_use]
+    pub const fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    #[must_use]
+    pub const fn leases(&self) -> &LeaseTable {
+        &self.leases
+    }
+
+    /// Returns the time at which the replica was last known to be up to date.
+    #[must_use]
+    pub const fn refreshed(&self) -> Option<TimeUs> {
+        self.refreshed
+    }
+
+    /// Returns the log position that the replica has reached.
+    #[must_use]
+    pub fn version(&self) -> FencingToken {
+        self.registry.version()
+    }
+
+    /// Sets the sector's agent registrations from the ledger.
+    pub fn set_registrations(&mut self, registrations: Vec<AgentRegistration>) {
+        self.registry.set_registrations(registrations);
+    }
+
+    /// Applies an update. Entries that were already applied are ignored.
+    ///
+    /// # Errors
+    /// Returns [`ApplyDeltaError`]. After a gap, request the updates that follow [`Self::version`].
+    pub fn follow(
+        &mut self,
+        delta: SectorDelta,
+        trust: Trust<'_>,
+        now: TimeUs,
+    ) -> Result<AppliedDelta, ApplyDeltaError> {
+        let before = self.version();
+        let mut taken = AppliedDelta::default();
+        if delta.from > before {
+            return Err(RegistryError::Gap { from: delta.from, have: before }.into());
+        }
+        let mut batches = Vec::with_capacity(delta.batches.len());
+        for committed in delta.batches {
+            let host = committed.signed.batch.host;
+            let verified = match trust {
+                Trust::OwnVoter => VerifiedBatch::trusted(committed.signed),
+                // Skip batches that an earlier, overlapping update already verified.
+                Trust::Checked { .. } if committed.position <= before => continue,
+                Trust::Checked { context, host_key } => {
+                    let key = host_key(host).ok_or(ApplyDeltaError::UnknownHost { host })?;
+                    committed.signed.verify(context, &key)
+                }
+            };
+            let is_change = before != FencingToken::NONE && committed.position > before;
+            match verified {
+                Ok(batch) => {
+                    taken.sent.extend(is_change.then(|| batch.batch().sent.wall));
+                    batches.push((committed.position, batch));
+                }
+                Err(_) => taken.unsigned = taken.unsigned.saturating_add(1),
+            }
+        }
+        taken.is_new = delta.to > before;
+        self.registry.follow(delta.sector, (delta.from, delta.to), batches)?;
+        if let Some(quarantine) = delta.quarantine {
+            self.registry.set_quarantine(quarantine);
+        }
+        for lease in delta.leases {
+            // Ignore leases that are already known or superseded.
+            taken.is_new |= self.leases.follow(lease).unwrap_or(false);
+        }
+        self.refreshed = Some(now);
+        Ok(taken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::keys::SecretKey;
+    use mesh30k_ledger::types::{ChainId, Hash};
+    use mesh30k_membership_core::heartbeat::{BatchKind, CommittedBatch, HostBatch};
+    use mesh30k_types::wire::Hlc;
+
+    use super::*;
+
+    fn context() -> ChainContext {
+        ChainContext { chain: ChainId::new("test").unwrap(), genesis: Hash([7; 32]) }
+    }
+
+    fn delta(from: u64, to: u64, signer: &SecretKey) -> SectorDelta {
+        let batch =
+            HostBatch { host: NodeId(1), sequence: to, sent: Hlc::default(), kind: BatchKind::Full, reports: vec![] };
+        let signed = batch.sign(&context(), signer);
+        let batches = vec![CommittedBatch { position: FencingToken::new(1, to), signed }];
+        let from = if from == 0 { FencingToken::NONE } else { FencingToken::new(1, from) };
+        SectorDelta {
+            sector: SectorId(0),
+            from,
+            to: FencingToken::new(1, to),
+            batches,
+            leases: vec![],
+            quarantine: None,
+        }
+    }
+
+    #[test]
+    fn verifies_updates_and_detects_gaps() {
+        let (host, liar) = (SecretKey::from_seed([1; 32]), SecretKey::from_seed([2; 32]));
+        let key = |node: NodeId| (node == NodeId(1)).then(|| host.public());
+        let nobody = |_: NodeId| None;
+        let context = context();
+        let checked = Trust::Checked { context: &context, host_key: &key };
+        let mut replica = Replica::new(SectorId(0));
+        let gap = replica.follow(delta(3, 4, &host), checked, TimeUs(1)).unwrap_err();
+        assert!(matches!(gap, ApplyDeltaError::Registry(RegistryError::Gap { .. })));
+        let early =
+            replica.follow(delta(0, 2, &host), Trust::Checked { context: &context, host_key: &nobody }, TimeUs(1));
+        assert_eq!(early, Err(ApplyDeltaError::UnknownHost { host: NodeId(1) }));
+        assert_eq!(replica.version(), FencingToken::NONE);
+        let taken = replica.follow(delta(0, 2, &host), checked, TimeUs(1)).unwrap();
+        assert_eq!(
+            (taken, replica.registry().batches().newest_sequence(NodeId(1))),
+            (AppliedDelta { is_new: true, ..AppliedDelta::default() }, 2)
+        );
+        assert!(!replica.follow(delta(0, 2, &host), checked, TimeUs(2)).unwrap().is_new);
+        let forged = replica.follow(delta(2, 5, &liar), checked, TimeUs(3)).unwrap();
+        assert_eq!(forged.unsigned, 1);
+        assert_eq!(replica.registry().batches().newest_sequence(NodeId(1)), 2, "a forged batch changes nothing");
+    }
+}

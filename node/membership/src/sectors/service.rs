@@ -1,0 +1,226 @@
+//! Reconciles this node's Raft groups, gossip topics and replicas with the ledger's topology.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::raft::GroupSet;
+use mesh30k_ledger::types::SectorId;
+use mesh30k_membership_core::lead::summary_period_us;
+use mesh30k_p2p::Control;
+use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::roster::Roster;
+use mesh30k_runtime::{lanes, shared_tick, supervise};
+use tokio_util::sync::CancellationToken;
+
+use super::handle::SectorHandle;
+use super::store::SliStore;
+use super::{members, voter};
+use crate::control::MeshTransport;
+use crate::mesh_ledger::MeshLedger;
+
+/// Maximum interval between reconciliations.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Reconciliation interval while one of the node's sectors has no coordinator or has never been fetched.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A replica that has had no update for this long is refreshed from a voter.
+const SILENT_AFTER_US: i64 = 10_000_000;
+/// Silence timeout before a sector's coordinator is looked up again, in half summary intervals. The
+/// interval grows with the number of sectors, so `LEADER_SILENT_MAX_US` caps the timeout.
+const LEADER_SILENT_HALVES: i64 = 5;
+const LEADER_SILENT_MAX_US: i64 = 60_000_000;
+/// Limits on concurrent coordinator lookups: per node, and across all nodes.
+///
+/// In a large mesh, nodes learn almost all coordinators from gossip. Querying every sector instead would connect every
+/// node to every other.
+const CONCURRENT_REQUESTS_MAX: usize = 8;
+const MESH_REQUESTS_MAX: usize = 64;
+
+/// Dependencies of the sector service.
+pub struct SectorParts {
+    /// The transport for mesh messages.
+    pub post: MeshTransport,
+    /// The Raft groups of this process.
+    pub groups: GroupSet<RaftRuntime>,
+    pub ledger: Arc<dyn MeshLedger>,
+    /// Stops the service when cancelled.
+    pub stop: CancellationToken,
+    pub is_left_behind: LeftBehind,
+    pub sli_store: SliStore,
+}
+
+/// Reports whether the chain has upgraded to a protocol version that this node does not support. If so, the node's
+/// roster no longer updates.
+pub type LeftBehind = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// The running sector service.
+pub struct SectorService {
+    handle: SectorHandle,
+    groups: GroupSet<RaftRuntime>,
+    ledger: Arc<dyn MeshLedger>,
+    stop: CancellationToken,
+    is_left_behind: LeftBehind,
+    seen: Option<Arc<Roster>>,
+    voting: BTreeSet<SectorId>,
+    subscribed: BTreeSet<SectorId>,
+}
+
+impl SectorService {
+    /// Starts the service. It takes its groups and topics from the ledger.
+    #[must_use]
+    pub fn start(parts: SectorParts) -> SectorHandle {
+        let SectorParts { post, groups, ledger, stop, is_left_behind, sli_store } = parts;
+        let handle = SectorHandle::new(post, sli_store);
+        let service = Self {
+            handle: handle.clone(),
+            groups,
+            ledger,
+            stop,
+            is_left_behind,
+            seen: None,
+            voting: BTreeSet::new(),
+            subscribed: BTreeSet::new(),
+        };
+        supervise::spawn_critical("sectors", service.run());
+        handle
+    }
+
+    async fn run(mut self) {
+        let mut finals = self.ledger.finals();
+        let control = self.handle.post().control().clone();
+        let mut has_summaries = subscribe(&control, lanes::TOPIC_SUMMARY).await;
+        loop {
+            has_summaries = has_summaries || subscribe(&control, lanes::TOPIC_SUMMARY).await;
+            self.follow_topology(&control).await;
+            self.dial_leads(&control);
+            if !self.handle.is_retired() && (self.is_left_behind)() {
+                tracing::warn!(
+                    "node software is outdated; it will not host agents or lead clusters until it is upgraded"
+                );
+                self.handle.retire();
+            }
+            let is_hurried = self.refresh_replicas();
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                changed = finals.changed() => if changed.is_err() { return },
+                () = shared_tick::sleep(if is_hurried { FAST_POLL_INTERVAL } else { POLL_INTERVAL }) => {}
+            }
+        }
+    }
+
+    async fn follow_topology(&mut self, control: &Control) {
+        let roster = self.handle.roster();
+        let is_same = self.seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &roster));
+        let me = self.handle.me();
+        if !is_same {
+            self.handle.on_topology(&roster);
+            self.seen = Some(Arc::clone(&roster));
+        }
+        self.leave_groups(&roster).await;
+        // Retry groups that failed to start, even if the topology has not changed.
+        for sector in roster.sectors_voted_in_by(me).filter(|sector| !self.voting.contains(sector)).collect::<Vec<_>>()
+        {
+            let voters = members::voters(&roster, sector);
+            // Only the original voters bootstrap a group. Later voters are added by its existing members.
+            let founds = roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
+            match voter::start(sector, voters, founds, &self.handle, &self.groups, self.stop.clone()).await {
+                Ok(voter_state) => {
+                    let (clusters, others) = members::candidates(&roster, sector);
+                    voter_state.lock().coordinator.set_members(clusters, others, self.handle.now());
+                    self.handle.add_voter_state(sector, voter_state);
+                    self.voting.insert(sector);
+                }
+                Err(error) => tracing::error!(%error, %sector, "cannot start the sector's Raft group"),
+            }
+        }
+        for sector in self.handle.kept() {
+            if !self.subscribed.contains(&sector) && subscribe(control, &lanes::topic_sector(sector)).await {
+                self.subscribed.insert(sector);
+            }
+        }
+    }
+
+    /// If other nodes cannot dial this node, opens outbound connections to its cluster leads, their deputies and its
+    /// sectors' voters.
+    fn dial_leads(&self, control: &Control) {
+        let (me, roster) = (self.handle.me(), self.handle.roster());
+        if roster.is_reachable(me) {
+            return;
+        }
+        let mut wanted = BTreeSet::new();
+        for cluster in roster.hosted_by(me).map(|agent| agent.cluster) {
+            wanted.extend(members::voters(&roster, cluster.sector));
+            let lease = self.handle.lease_of(cluster);
+            wanted.extend(lease.into_iter().flat_map(|lease| lease.deputy.into_iter().chain([lease.lead])));
+        }
+        for peer in wanted.into_iter().filter(|node| *node != me).filter_map(|node| roster.peer_of(node)) {
+            // If the command queue is full, the next iteration retries.
+            let _ = control.connect(peer);
+        }
+    }
+
+    /// Leaves the Raft groups in which the ledger no longer lists this node as a voter.
+    async fn leave_groups(&mut self, roster: &Roster) {
+        let me = self.handle.me();
+        let left: Vec<SectorId> =
+            self.voting.iter().filter(|sector| !members::voters(roster, **sector).contains(&me)).copied().collect();
+        for sector in left {
+            self.handle.remove_voter_state(sector);
+            if let Err(error) = self.groups.stop(GroupId::sector(sector.0, 0, 0)).await {
+                tracing::warn!(%error, %sector, "cannot leave the sector's Raft group");
+            }
+            self.voting.remove(&sector);
+            tracing::info!(%sector, "this node was replaced as a voter of the sector");
+        }
+    }
+
+    /// Fetches anything that gossip did not deliver. Returns `true` while essential state is still missing.
+    fn refresh_replicas(&self) -> bool {
+        let (now, mut is_hurried) = (self.handle.now(), false);
+        for sector in self.handle.kept().into_iter().filter(|sector| !self.voting.contains(sector)) {
+            let refreshed = self.handle.refreshed(sector);
+            let is_leaderless = self.handle.coordinator_of(sector).is_none();
+            is_hurried |= refreshed.is_none() || is_leaderless;
+            if is_leaderless || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US) {
+                self.handle.refresh_soon(sector);
+            }
+        }
+        let roster = self.handle.roster();
+        // For other sectors, wait for summaries unless a caller needs the coordinator now. Querying every sector would
+        // connect every node to every other.
+        let wanted = self.handle.take_wanted();
+        is_hurried |= !wanted.is_empty();
+        let sectors: BTreeSet<SectorId> = self.handle.kept().into_iter().chain(wanted).collect();
+        let halves_us = (summary_period_us(roster.sectors.len()) / 2).saturating_mul(LEADER_SILENT_HALVES);
+        let silent_us = halves_us.min(LEADER_SILENT_MAX_US);
+        let unheard = sectors
+            .iter()
+            .filter(|sector| roster.sectors.contains_key(*sector))
+            .filter(|sector| self.handle.leader_heard(**sector).is_none_or(|heard| now.since_us(heard) > silent_us));
+        for sector in
+            unheard.filter(|sector| !self.voting.contains(sector)).take(concurrent_lookups(roster.nodes.len()))
+        {
+            let (handle, sector) = (self.handle.clone(), *sector);
+            supervise::spawn("sector-leader", async move { handle.ask_who_leads(sector).await });
+        }
+        is_hurried
+    }
+}
+
+/// Returns the number of concurrent coordinator lookups per node in a mesh of `nodes` nodes.
+fn concurrent_lookups(nodes: usize) -> usize {
+    MESH_REQUESTS_MAX
+        .checked_div(nodes)
+        .map_or(CONCURRENT_REQUESTS_MAX, |share| share.clamp(1, CONCURRENT_REQUESTS_MAX))
+}
+
+async fn subscribe(control: &Control, topic: &str) -> bool {
+    match control.subscribe(topic).await {
+        Ok(()) => true,
+        Err(error) => {
+            tracing::warn!(%error, topic, "cannot subscribe to topic");
+            false
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! SLI sampling and collection. SLIs are collected from all of a sector's voters, because any of them may have been the
+//! coordinator.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt as _};
+use mesh30k_api::events::ReleaseErrorRow;
+use mesh30k_api::report::{LastEventRow, SliPeriod, SliReport, SliRow, SliSet};
+use mesh30k_ledger::types::{NodeId, SectorId};
+use mesh30k_membership_core::sli::{AvailabilitySample, Counts, LastEvent, Sli, SliExcerpt, UptimeMeter, Window};
+use mesh30k_runtime::{shared_tick, supervise};
+
+use super::handle::SectorHandle;
+use super::members;
+use crate::control::{ControlAnswer, ControlRequest};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of samples between saves, which bounds the data lost in a crash.
+///
+/// The SLIs for `status` are collected at the same interval, or after every sample while a client is reading them.
+const SAMPLES_PER_SAVE: u8 = 6;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
+/// Timeout for a request to one voter.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const GATHER_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl SectorHandle {
+    /// Samples, saves and collects SLIs. Never returns.
+    pub(crate) async fn record_slis(&self) {
+        let count = async {
+            let mut meters = BTreeMap::new();
+            for turn in (0..SAMPLES_PER_SAVE).cycle() {
+                self.sample_availability(&mut meters);
+                shared_tick::sleep(SAMPLE_INTERVAL).await;
+                if turn == 0 {
+                    self.sli_store().retain(|sector| members::voters(&self.roster(), sector).contains(&self.me()));
+                    self.save_slis().await;
+                }
+            }
+        };
+        // Collect in a separate loop, so that a slow voter does not delay sampling or saving.
+        let publish = async {
+            for turn in (0..SAMPLES_PER_SAVE).cycle() {
+                shared_tick::sleep(SAMPLE_INTERVAL).await;
+                if turn == 0 || self.sli_store().is_watched() {
+                    let report = self.report(self.kept().into_iter().collect(), Window::Total).await;
+                    report.total.rows.iter().for_each(|row| self.post().metrics().set_target_met(&row.label, row.met));
+                    self.sli_store().show(report.total);
+                }
+            }
+        };
+        futures::future::join(count, publish).await;
+    }
+
+    pub(crate) async fn save_slis(&self) {
+        if self.sli_store().is_changed() {
+            let sectors = self.clone();
+            // The supervisor has already logged any panic.
+            let _ = supervise::spawn_blocking("figures", move || sectors.sli_store().save()).await;
+        }
+    }
+
+    fn sample_availability(&self, meters: &mut BTreeMap<SectorId, UptimeMeter>) {
+        let (now, coordinated) = (self.now(), self.coordinated());
+        meters.retain(|sector, _| coordinated.contains(sector));
+        for sector in coordinated {
+            let meter = meters.entry(sector).or_insert_with(|| UptimeMeter::new(now));
+            let counts = meter.count(now, &AvailabilitySample::of(&self.view(sector), &self.health().view().down, now));
+            self.sli_store().write(sector, |history| history.add(now, &counts));
+        }
+    }
+
+    /// Collects and sums the SLIs recorded by the voters of `sectors`.
+    pub async fn report(&self, sectors: Vec<SectorId>, window: Window) -> SliReport {
+        let (roster, mut unanswered) = (self.roster(), BTreeSet::new());
+        for sector in &sectors {
+            unanswered.extend(members::voters(&roster, *sector).iter().map(|voter| (*sector, *voter)));
+        }
+        let ask = |(sector, voter)| async move { ((sector, voter), self.excerpt_of(voter, sector, window).await) };
+        let answers = stream::iter(unanswered.clone()).map(ask).buffer_unordered(CONCURRENT_REQUESTS_MAX);
+        let mut answers = pin!(answers.take_until(tokio::time::sleep(GATHER_TIMEOUT)));
+        let mut sum = SliExcerpt::default();
+        while let Some((question, answer)) = answers.next().await {
+            if let Some(excerpt) = answer {
+                unanswered.remove(&question);
+                sum.merge(self.now(), window, excerpt);
+            }
+        }
+        let unresponsive: BTreeSet<NodeId> = unanswered.into_iter().map(|(_, voter)| voter).collect();
+        let periods = sum.periods.iter().map(|(start, counts)| SliPeriod { start: start.to_ms(), rows: rows(counts) });
+        SliReport {
+            total: SliSet { sectors, unresponsive: unresponsive.into_iter().collect(), rows: rows(&sum.total) },
+            periods: periods.collect(),
+            last_event: sum.last_event.as_ref().map(event_row),
+        }
+    }
+
+    async fn excerpt_of(&self, voter: NodeId, sector: SectorId, window: Window) -> Option<SliExcerpt> {
+        if voter == self.me() {
+            return Some(self.sli_store().excerpt(sector, self.now(), window));
+        }
+        let question = ControlRequest::Slis { sector, window };
+        match self.post().ask(voter, question, ASK_TIMEOUT).await.ok()? {
+            ControlAnswer::Slis(excerpt) => Some(*excerpt),
+            _ => None,
+        }
+    }
+}
+
+fn rows(counts: &Counts) -> Vec<SliRow> {
+    Sli::ALL.map(|figure| SliRow::new(figure, counts)).into()
+}
+
+fn event_row(event: &LastEvent) -> LastEventRow {
+    let errors =
+        event.errors.ranges().map(|(from_us, to_us, count)| ReleaseErrorRow { from_us, to_us, count: count.into() });
+    LastEventRow { event: event.id, at: event.target.to_ms(), enrolled: event.enrolled, errors: errors.collect() }
+}

@@ -1,0 +1,109 @@
+//! Persistent storage for the SLIs that this node recorded as a coordinator.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use mesh30k_api::report::SliSet;
+use mesh30k_ledger::types::SectorId;
+use mesh30k_membership_core::sli::{SliExcerpt, SliHistory, Window};
+use mesh30k_runtime::private_file;
+use mesh30k_types::time::TimeUs;
+
+/// SLI histories by sector. A sector has a history if this node votes in it and has been its coordinator.
+#[derive(Default)]
+pub struct SliStore {
+    /// The file path, or `None` to keep the history in memory only. The lock is held while saving, but never while
+    /// recording.
+    file: Mutex<Option<PathBuf>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    histories: BTreeMap<SectorId, SliHistory>,
+    is_changed: bool,
+    shown: SliSet,
+    /// Whether the cached SLIs have been read since they were last collected.
+    is_watched: bool,
+}
+
+impl SliStore {
+    /// Loads the history from `file`. A corrupt file resets the history instead of preventing startup.
+    #[must_use]
+    pub fn open(file: PathBuf) -> Self {
+        let histories = private_file::load(&file).unwrap_or_else(|_| {
+            tracing::warn!(file = %file.display(), "cannot read SLI history; starting with an empty one");
+            BTreeMap::new()
+        });
+        Self { file: Mutex::new(Some(file)), state: Mutex::new(State { histories, ..State::default() }) }
+    }
+
+    pub(crate) fn write(&self, sector: SectorId, count: impl FnOnce(&mut SliHistory)) {
+        let mut state = self.lock();
+        count(state.histories.entry(sector).or_default());
+        state.is_changed = true;
+    }
+
+    pub(crate) fn excerpt(&self, sector: SectorId, now: TimeUs, window: Window) -> SliExcerpt {
+        self.lock().histories.get(&sector).map(|history| history.excerpt(now, window)).unwrap_or_default()
+    }
+
+    pub(super) fn retain(&self, keep: impl Fn(SectorId) -> bool) {
+        self.lock().histories.retain(|sector, _| keep(*sector));
+    }
+
+    /// Returns the most recently collected SLIs for this node's own sectors.
+    pub fn shown(&self) -> SliSet {
+        let mut state = self.lock();
+        state.is_watched = true;
+        state.shown.clone()
+    }
+
+    pub(super) fn show(&self, figures: SliSet) {
+        let mut state = self.lock();
+        (state.shown, state.is_watched) = (figures, false);
+    }
+
+    pub(super) fn is_watched(&self) -> bool {
+        self.lock().is_watched
+    }
+
+    pub(super) fn is_changed(&self) -> bool {
+        self.lock().is_changed
+    }
+
+    /// Saves the history, blocking until it is on disk.
+    pub(super) fn save(&self) {
+        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(file) = file.as_ref() else { return };
+        self.lock().is_changed = false;
+        let histories = self.lock().histories.clone();
+        if let Err(error) = private_file::save(file, &histories) {
+            self.lock().is_changed = true;
+            tracing::warn!(%error, "cannot save SLI history; keeping it in memory and retrying later");
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_survives_restart_and_tolerates_corruption() {
+        let home = tempfile::tempdir().unwrap();
+        let (file, sector, now) = (home.path().join("figures.json"), SectorId(3), TimeUs(1 << 50));
+        let read = || SliStore::open(file.clone()).excerpt(sector, now, Window::Total);
+        let histories = SliStore::open(file.clone());
+        histories.write(sector, |history| history.on_takeover(now, now.minus_us(1_000_000), 2));
+        histories.save();
+        assert_eq!((read().total.availability.whole, read().total.sector_recovery_ms.count()), (2_000, 1));
+        std::fs::write(&file, "{\"3\":").unwrap();
+        assert_eq!(read(), SliExcerpt::default());
+    }
+}

@@ -1,0 +1,326 @@
+//! The voter loop. It handles all voter work except applying log entries. Most of that work runs only on the Raft
+//! leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::raft::{Group, GroupError, GroupSet, LeadershipWatch, VoterCheck};
+use mesh30k_ledger::types::{NodeId, SectorId};
+use mesh30k_membership_core::lead::{CoordinatorAction, SectorDelta, SectorEntry};
+use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::{lanes, shared_tick, supervise};
+use mesh30k_types::time::TimeUs;
+use tokio::sync::Semaphore;
+use tokio::time::Sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::app::{SectorApp, SharedVoterState};
+use super::handle::SectorHandle;
+use super::members;
+use super::replica::Trust;
+use crate::control::{ControlNotice, Coordinator, SectorGossip};
+
+/// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because hosts resend
+/// uncommitted heartbeats and the coordinator proposes missing leases again.
+const PROPOSALS_MAX: usize = 16;
+/// After this timeout the outcome of a Raft proposal is unknown. The coordinator proposes again if the change is still
+/// needed.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for new Raft members to catch up with the log.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum interval between iterations.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum interval between iterations, so that the loop does not spin in a busy group.
+const MIN_POLL_GAP_US: i64 = 5_000;
+/// Initial interval at which a new coordinator repeats its announcement. It doubles each time.
+const ANNOUNCE_AGAIN_US: i64 = 1_000_000;
+/// Duration for which announcements are repeated. Early announcements can be lost, because the topic may have no
+/// subscribers while the mesh is forming.
+const ANNOUNCE_FOR_US: i64 = 10_000_000;
+/// Retry interval for initialising a group's membership.
+const INITIALIZE_EVERY: Duration = Duration::from_secs(1);
+
+/// A running voter.
+pub(super) struct Voter {
+    sector: SectorId,
+    hub: SectorHandle,
+    voter_state: SharedVoterState,
+    group: Group<RaftRuntime>,
+    proposals: Arc<Semaphore>,
+    announce: Option<Announce>,
+    /// The leader, if it was connected in the last iteration.
+    connected_leader: Option<u64>,
+    /// Allows one membership change at a time.
+    changing: Arc<Semaphore>,
+}
+
+#[derive(Clone, Copy)]
+struct Announce {
+    next: TimeUs,
+    gap_us: i64,
+    until: TimeUs,
+}
+
+/// Starts this node's member of a sector's Raft group, and its loop. The loop ends on cancellation or when the group
+/// stops.
+pub(super) async fn start(
+    sector: SectorId,
+    voters: &[NodeId],
+    founds: bool,
+    hub: &SectorHandle,
+    groups: &GroupSet<RaftRuntime>,
+    stop: CancellationToken,
+) -> Result<SharedVoterState, GroupError> {
+    let voter_state = SharedVoterState::new(sector);
+    let app = SectorApp::new(sector, voter_state.clone());
+    let config = groups.preset(GroupId::sector(sector.0, 0, 0));
+    let group = groups.start(config, voters_by_ledger(hub, sector), Box::new(app)).await?;
+    let members = voters.iter().map(|voter| voter.0).collect();
+    let initializer = group.clone();
+    let cancelled = stop.clone();
+    supervise::spawn_critical("sector-members", async move {
+        while founds && let Err(error) = initializer.initialize(&members).await {
+            tracing::warn!(%error, "cannot initialise the sector's Raft group");
+            if matches!(error, GroupError::NotAMember { .. } | GroupError::Stopped { .. }) {
+                return;
+            }
+            tokio::select! {
+                () = cancelled.cancelled() => return,
+                () = tokio::time::sleep(INITIALIZE_EVERY) => {}
+            }
+        }
+    });
+    let voter = Voter {
+        sector,
+        hub: hub.clone(),
+        voter_state: voter_state.clone(),
+        group,
+        proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
+        announce: None,
+        connected_leader: None,
+        changing: Arc::new(Semaphore::new(1)),
+    };
+    supervise::spawn_critical("sector-voter", voter.run(stop));
+    Ok(voter_state)
+}
+
+/// Returns a membership check that accepts only the sector's current voters on the ledger.
+fn voters_by_ledger(hub: &SectorHandle, sector: SectorId) -> VoterCheck {
+    let hub = hub.clone();
+    Arc::new(move |member| members::voters(&hub.roster(), sector).contains(&NodeId(member)))
+}
+
+impl Voter {
+    async fn run(mut self, stop: CancellationToken) {
+        let mut leadership = self.group.watch();
+        loop {
+            self.watch_leader().await;
+            self.tick();
+            let until = self.until_due();
+            tokio::select! {
+                () = stop.cancelled() => return,
+                alive = changed(&mut leadership) => if !alive {
+                    // Stopping is expected if this node has been replaced as a voter.
+                    if members::voters(&self.hub.roster(), self.sector).contains(&self.hub.me()) {
+                        tracing::error!(sector = %self.sector, "sector's Raft group stopped unexpectedly");
+                    }
+                    return;
+                },
+                () = self.voter_state.changed() => {}
+                () = until => {}
+            }
+        }
+    }
+
+    /// Revokes the Raft leader's lease when the connection to the leader breaks. This detects a crash two seconds
+    /// before the lease would expire.
+    async fn watch_leader(&mut self) {
+        let connected = self.group.leadership().leader.filter(|leader| self.hub.post().reaches(NodeId(*leader)));
+        if let (Some(gone), None) = (std::mem::replace(&mut self.connected_leader, connected), connected) {
+            self.group.revoke_lease(gone).await;
+        }
+    }
+
+    /// Sleeps until the next deadline, or until the next shared tick if no deadline is near.
+    fn until_due(&self) -> Sleep {
+        let now = self.hub.now();
+        let voter_state = self.voter_state.lock();
+        let due = voter_state.coordinator.next_wakeup(&voter_state.state, now);
+        let announce = self.announce.map(|announce| announce.next);
+        let wait_us = due.into_iter().chain(announce).min().map(|due| due.since_us(now));
+        match wait_us.map(|wait_us| Duration::from_micros(wait_us.max(MIN_POLL_GAP_US).unsigned_abs())) {
+            Some(wait) if wait < POLL_INTERVAL => tokio::time::sleep(wait),
+            _ => shared_tick::sleep(POLL_INTERVAL),
+        }
+    }
+
+    fn tick(&mut self) {
+        let now = self.hub.now();
+        self.follow_leadership(now);
+        self.follow_members();
+        self.refresh_replica(now);
+        let coordinator = Coordinator { term: self.group.term(), node: self.hub.me() };
+        let stamp = self.hub.post().stamp();
+        let view = self.hub.view(self.sector);
+        let actions = {
+            let mut voter_state = self.voter_state.lock();
+            let voter_state = &mut *voter_state;
+            // Mark this node as alive, so that it stays a candidate for cluster lead. A voter without agents sends no
+            // heartbeats, but it may have to lead a cluster whose hosts are all behind NAT.
+            if !self.hub.is_retired() {
+                voter_state.coordinator.on_seen(coordinator.node, now);
+            }
+            voter_state.coordinator.poll(now, stamp, &voter_state.state, &view)
+        };
+        for action in actions {
+            self.act(action, coordinator);
+        }
+        self.announce(now, coordinator);
+    }
+
+    /// On the leader, reconciles the group's membership with the ledger. New voters catch up as learners, and replaced
+    /// voters are removed.
+    fn follow_members(&self) {
+        if !self.group.is_leader() {
+            return;
+        }
+        let named: BTreeSet<u64> = members::voters(&self.hub.roster(), self.sector).iter().map(|node| node.0).collect();
+        let present = self.group.voters();
+        if named.is_empty() || named == present {
+            return;
+        }
+        let Ok(place) = Arc::clone(&self.changing).try_acquire_owned() else { return };
+        let (group, sector) = (self.group.clone(), self.sector);
+        supervise::spawn("sector-members", async move {
+            let change = async {
+                for newcomer in named.difference(&present) {
+                    group.add_learner(*newcomer).await?;
+                }
+                group.set_voters(&named).await
+            };
+            match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
+                Ok(Ok(())) => {
+                    tracing::info!(%sector, voters = ?named, "updated sector voters to match the ledger")
+                }
+                // Whichever node is the leader retries in its next iteration.
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, %sector, "failed to change sector voters; will retry")
+                }
+                Err(_) => {
+                    tracing::warn!(%sector, "new sector voters did not catch up in time; will retry")
+                }
+            }
+            drop(place);
+        });
+    }
+
+    /// Starts the coordinator once this node is leader and has applied all entries from earlier terms. Stops it when
+    /// leadership is lost.
+    fn follow_leadership(&mut self, now: TimeUs) {
+        let leadership = self.group.leadership();
+        if let Some(leader) = leadership.leader {
+            let coordinator = Coordinator { term: leadership.term, node: NodeId(leader) };
+            self.hub.on_leader(self.sector, coordinator);
+        }
+        let mut voter_state = self.voter_state.lock();
+        let voter_state = &mut *voter_state;
+        let term = voter_state.coordinator.term();
+        let has_applied_all = voter_state.state.applied().term == leadership.term;
+        if leadership.is_leader && has_applied_all {
+            if term != Some(leadership.term) {
+                let roster = self.hub.roster();
+                let (clusters, others) = members::candidates(&roster, self.sector);
+                voter_state.coordinator.set_members(clusters, others, now);
+                voter_state.coordinator.set_sectors(roster.sectors.len());
+                voter_state.coordinator.on_elected(leadership.term, &voter_state.state, now);
+                // This node dialled every voter during the election, so treat a disconnected voter as down. Otherwise a
+                // crashed coordinator's cluster leases would be renewed once more.
+                let voters = members::voters(&roster, self.sector).iter().copied();
+                voters
+                    .filter(|voter| !self.hub.post().reaches(*voter))
+                    .for_each(|gone| voter_state.coordinator.on_down(gone));
+                if let Some(leased_until) = voter_state.state.leases().iter().map(|lease| lease.until).max() {
+                    let agents = roster.clusters_of(self.sector).map(|cluster| cluster.agents.len() as u64).sum();
+                    self.hub.sli_store().write(self.sector, |history| history.on_takeover(now, leased_until, agents));
+                }
+                let until = now.plus_us(ANNOUNCE_FOR_US);
+                self.announce = Some(Announce { next: now, gap_us: ANNOUNCE_AGAIN_US, until });
+                tracing::info!(sector = %self.sector, term = leadership.term, "became coordinator of the sector");
+                self.hub.post().metrics().set_leads("coordinator", self.hub.count_coordinated(self.sector, true));
+            }
+        } else if term.is_some() && !leadership.is_leader {
+            voter_state.coordinator.on_deposed();
+            self.announce = None;
+            tracing::info!(sector = %self.sector, "stepped down as coordinator of the sector");
+            self.hub.post().metrics().set_leads("coordinator", self.hub.count_coordinated(self.sector, false));
+        }
+    }
+
+    /// Updates the local replica from the voter's state.
+    fn refresh_replica(&self, now: TimeUs) {
+        let have = self.hub.version(self.sector);
+        let delta = {
+            let voter_state = self.voter_state.lock();
+            (voter_state.state.applied() > have).then(|| SectorDelta::of(&voter_state.state, have))
+        };
+        if let Some(delta) = delta
+            && let Err(error) = self.hub.follow(delta, Trust::OwnVoter, now)
+        {
+            tracing::warn!(%error, sector = %self.sector, "failed to update the sector replica from the local voter");
+        }
+    }
+
+    fn act(&self, action: CoordinatorAction, coordinator: Coordinator) {
+        match action {
+            CoordinatorAction::Propose(entry) => self.propose(&entry),
+            // Skip gossip if all nodes are voters, because they get updates from the Raft group.
+            CoordinatorAction::GossipDelta(_) if !members::has_followers(&self.hub.roster(), self.sector) => {}
+            CoordinatorAction::GossipDelta(delta) => {
+                let topic = lanes::topic_sector(self.sector);
+                self.hub.post().publish(&topic, &SectorGossip::Delta { coordinator, delta });
+            }
+            CoordinatorAction::GossipSummary(summary) => {
+                let health = self.hub.health().own(self.sector).map(Box::new);
+                if self.hub.on_summary(coordinator, summary.clone()) {
+                    self.hub.on_health(self.sector, health.clone());
+                }
+                self.hub.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Summary { coordinator, summary, health });
+            }
+            CoordinatorAction::AskFull { host, newest } => {
+                let notice = ControlNotice::AskFull { sector: self.sector, newest };
+                self.hub.post().notify(host, notice);
+            }
+        }
+    }
+
+    fn propose(&self, entry: &SectorEntry) {
+        let Ok(place) = Arc::clone(&self.proposals).try_acquire_owned() else {
+            self.hub.post().metrics().count_drops("sector-proposals", 1);
+            return;
+        };
+        let (group, bytes, sector) = (self.group.clone(), entry.encode(), self.sector);
+        supervise::spawn("sector-proposal", async move {
+            match tokio::time::timeout(PROPOSAL_TIMEOUT, group.propose(bytes)).await {
+                Ok(Ok(_)) => {}
+                // Hosts resend uncommitted batches, and leases are decided again from the current state.
+                Ok(Err(error)) => tracing::debug!(%error, %sector, "proposal failed"),
+                Err(_) => tracing::debug!(%sector, "proposal was not committed in time"),
+            }
+            drop(place);
+        });
+    }
+
+    fn announce(&mut self, now: TimeUs, coordinator: Coordinator) {
+        let Some(announce) = self.announce.filter(|announce| announce.next <= now) else { return };
+        let word = SectorGossip::Leads { sector: self.sector, coordinator };
+        self.hub.post().publish(lanes::TOPIC_SUMMARY, &word);
+        let (next, gap_us) = (now.plus_us(announce.gap_us), announce.gap_us.saturating_mul(2));
+        self.announce = (next <= announce.until).then_some(Announce { next, gap_us, ..announce });
+    }
+}
+
+async fn changed(leadership: &mut LeadershipWatch<RaftRuntime>) -> bool {
+    leadership.changed().await.is_some()
+}

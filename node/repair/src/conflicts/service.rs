@@ -1,0 +1,154 @@
+//! Background jobs of the conflict service: request handling, probing, reporting, context review and quarantine
+//! tracking.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_api::event_log::ChangeKind;
+use mesh30k_arrival::ArrivalHandle;
+use mesh30k_chain::LedgerHandle;
+use mesh30k_consensus::raft::GroupSet;
+use mesh30k_ledger::types::{AgentId, Scope, SectorId};
+use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_membership_core::conflict::ReportKind;
+use mesh30k_membership_core::health::ContextWatch;
+use mesh30k_p2p::{AcceptError, Inbound, Inbox};
+use mesh30k_runtime::raft::RaftRuntime;
+use mesh30k_runtime::supervise::{spawn, spawn_restarted};
+use mesh30k_runtime::{access, lanes, shared_tick};
+use mesh30k_tasks::TaskHandle;
+use tokio_util::sync::CancellationToken;
+
+use super::handle::ConflictHandle;
+use super::wire::{Request, SectorRequest};
+
+const PROBE_EVERY: Duration = Duration::from_secs(20);
+const REVIEW_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the conflict service.
+///
+/// # Errors
+/// Fails if the "conflict" lane already has a handler.
+pub fn start(
+    ledger: &LedgerHandle,
+    groups: &GroupSet<RaftRuntime>,
+    mesh: &MeshHandle,
+    arrival: &ArrivalHandle,
+    tasks: &TaskHandle,
+    stop: &CancellationToken,
+) -> Result<ConflictHandle, AcceptError> {
+    let inbox = mesh.post().control().accept(lanes::CONFLICT)?;
+    let hub = ConflictHandle {
+        ledger: ledger.clone(),
+        groups: groups.clone(),
+        mesh: mesh.clone(),
+        arrival: arrival.clone(),
+        tasks: tasks.clone(),
+        cooldowns: Arc::default(),
+    };
+    spawn_restarted("conflicts", (hub.clone(), inbox, stop.clone()), |(hub, inbox, stop)| {
+        Box::pin(run(hub, inbox, stop))
+    });
+    Ok(hub)
+}
+
+async fn run(hub: &ConflictHandle, inbox: &mut Inbox, stop: &CancellationToken) {
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = serve(hub, inbox) => {}
+        () = every(PROBE_EVERY, || hub.probe()) => {}
+        () = every(POLL_INTERVAL, || hub.report(ReportKind::Batch)) => {}
+        () = every(POLL_INTERVAL, || hub.report(ReportKind::Task)) => {}
+        () = review(hub) => {}
+        () = follow(hub) => {}
+    }
+}
+
+async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
+    loop {
+        shared_tick::sleep(period).await;
+        work().await;
+    }
+}
+
+async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
+    while let Some(inbound) = inbox.recv().await {
+        let request = hub.mesh.post().decode_as::<Request>(&inbound.body);
+        let rule = match &request {
+            Ok(Request::Probe { .. } | Request::Challenge(_)) => &access::CONFLICT_PROBE,
+            Ok(Request::Sector(_, SectorRequest::Report(_))) | Err(_) => &access::CONFLICT_REPORT,
+            Ok(Request::Sector(..)) => &access::CONFLICT_LOG,
+        };
+        let admitted = inbound.admit(&rule.quota);
+        let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
+        match (admitted, request, hub.mesh.roster().node_of(&peer)) {
+            (Err(over), ..) => reply.refuse(&over.to_string()),
+            (_, Err(error), _) => reply.refuse(&error.to_string()),
+            (.., None) => reply.refuse("the requesting node is not registered in this node's ledger"),
+            (Ok(pass), Ok(request), Some(from)) => {
+                let hub = hub.clone();
+                spawn("conflict", async move {
+                    match hub.mesh.post().encode_exchange(&hub.answer(from, request).await) {
+                        Some(bytes) => reply.send(bytes),
+                        None => reply.refuse("the response is too large for one message"),
+                    }
+                    drop(pass);
+                });
+            }
+        }
+    }
+}
+
+/// Periodically checks the sectors that this node coordinates for agents whose context has diverged or recovered.
+async fn review(hub: &ConflictHandle) {
+    let mut watches: BTreeMap<SectorId, ContextWatch> = BTreeMap::new();
+    loop {
+        shared_tick::sleep(REVIEW_EVERY).await;
+        let (mesh, coordinated) = (&hub.mesh, hub.mesh.sectors().coordinated());
+        watches.retain(|sector, _| coordinated.contains(sector));
+        for sector in coordinated {
+            let (view, expected) = (mesh.sectors().view(sector), hub.arrival.context_hash(mesh.post().context()));
+            for suspicion in watches.entry(sector).or_default().look(&view, mesh.me(), expected, mesh.now()) {
+                hub.arrival.suspect(suspicion);
+            }
+            if let Ok(log_writer) = hub.log_writer(sector)
+                && let Err(error) = log_writer.reload(None).await
+            {
+                tracing::debug!(%error, %sector, "context reload failed; agents stay quarantined");
+            }
+        }
+    }
+}
+
+/// Passes the quarantine set to event delivery and records changes in the event log.
+async fn follow(hub: &ConflictHandle) {
+    let (journal, mut urgent) = (hub.mesh.journal(), 0);
+    loop {
+        let (held, counts) = (hub.mesh.sectors().quarantined(), hub.counts());
+        let before = hub.arrival.set_quarantined(&held);
+        if let Some((subject, reason)) = change(&held, &before, "a conflict was upheld") {
+            journal.warn(ChangeKind::Quarantine, subject, "quarantined", reason);
+        }
+        if let Some((subject, reason)) = change(&before, &held, "the conflict was closed") {
+            journal.info(ChangeKind::Quarantine, subject, "released", reason);
+        }
+        if counts.urgent > std::mem::replace(&mut urgent, counts.urgent) {
+            let reason = format!("urgent conflicts waiting for an operator: {urgent}; see `mesh30k conflict list`");
+            journal.warn(ChangeKind::Conflict, Scope::Global, "urgent", reason);
+        }
+        hub.mesh.post().metrics().set_conflicts(counts.open, counts.urgent, counts.quarantined);
+        shared_tick::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Builds a single event log entry for all agents that are in `these` but not in `those`.
+fn change(these: &BTreeSet<AgentId>, those: &BTreeSet<AgentId>, why: &str) -> Option<(Scope, String)> {
+    let mut agents = these.difference(those);
+    let subject = Scope::Agent(*agents.next()?);
+    Some(match agents.count() {
+        0 => (subject, why.to_owned()),
+        others => (subject, format!("{why}; also applies to {others} more agents")),
+    })
+}

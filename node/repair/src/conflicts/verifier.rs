@@ -1,0 +1,119 @@
+//! Verification of conflict reports.
+//!
+//! The coordinator does not trust the reporter. It challenges the agent, or re-executes the task itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::PoisonError;
+
+use futures::future::join_all;
+use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
+use mesh30k_membership_core::conflict::{
+    Conflict, ContextPoll, Finding, Observation, SignedChallengeResponse, Suspicion, Work,
+};
+use mesh30k_runtime::clock::monotonic_us;
+
+use super::handle::{ConflictHandle, fresh_input};
+use super::wire::{Answer, BATCH_MAX, Challenge, ConflictError, Request};
+
+/// Cooldown after a re-execution, as a multiple of its run time. The reporter cannot trigger another re-execution
+/// during the cooldown. This limits each reporter to 10 % of a CPU core.
+const COOLDOWN_FACTOR: u64 = 9;
+/// Provisional cooldown for a reporter while its task is being re-executed. It is replaced when the run ends.
+const RUNNING_US: u64 = 600_000_000;
+
+impl ConflictHandle {
+    /// Verifies the suspicions and returns the resulting conflicts with their findings. Drops any suspicion that
+    /// `reporter` is not authorised to report.
+    pub(super) async fn verify_suspicions(
+        &self,
+        sector: SectorId,
+        reporter: NodeId,
+        mut suspicions: Vec<Suspicion>,
+    ) -> Result<Vec<Conflict>, ConflictError> {
+        let told = suspicions.len();
+        suspicions.retain(|suspicion| suspicion.is_coherent() && self.is_founded(sector, reporter, suspicion));
+        self.mesh.post().metrics().count_drops("conflict-unfounded", (told - suspicions.len()) as u64);
+        let is_asked = |it: &Observation| it.receipt().is_none() && !matches!(it, Observation::Failure { .. });
+        let asked = suspicions.iter().filter(|it| is_asked(&it.observation)).map(|it| it.agent).collect();
+        let (answers, mut conflicts) = (self.challenge(asked, false).await, Vec::new());
+        for Suspicion { agent, observation, work } in suspicions {
+            let finding = match (&observation, answers.get(&agent).copied(), work) {
+                (Observation::Failure { .. }, ..) => Finding::Admitted,
+                (Observation::Repeat { .. } | Observation::Output { .. }, _, Some(work)) => {
+                    self.re_execute(reporter, work).await?
+                }
+                (Observation::Repeat { .. } | Observation::Output { .. }, ..) | (_, None, _) => Finding::Nothing,
+                (Observation::Context { expected, .. }, Some(answer), _) => {
+                    let poll = ContextPoll::of(&self.mesh.sectors().view(sector), reporter, *expected, self.mesh.now());
+                    Finding::Polled { answer, poll }
+                }
+                (_, Some(answer), _) => Finding::Asked(answer),
+            };
+            conflicts.push(Conflict { at: self.now(), agent, reporter, observation, finding });
+        }
+        Ok(conflicts)
+    }
+
+    fn is_founded(&self, sector: SectorId, reporter: NodeId, suspicion: &Suspicion) -> bool {
+        let (roster, post) = (self.mesh.roster(), self.mesh.post());
+        let Some(agent) = roster.agents.get(&suspicion.agent).filter(|agent| agent.cluster.sector == sector) else {
+            return false;
+        };
+        let leads = self.mesh.lead_of(agent.cluster).is_some_and(|(lead, _)| lead == reporter);
+        match &suspicion.observation {
+            Observation::Digest { .. } | Observation::Probe { .. } | Observation::Paradox { .. } => leads,
+            Observation::Context { expected, .. } => {
+                reporter == post.me() && *expected == self.arrival.context_hash(post.context())
+            }
+            Observation::Failure { .. } => reporter == agent.node,
+            Observation::Repeat { receipt, .. } | Observation::Output { receipt, .. } => {
+                post.host_key(agent.node).is_some_and(|key| receipt.is_signed_by_host(&key, post.context()))
+            }
+        }
+    }
+
+    /// Challenges `agents` and returns the answers with a valid host signature, at most [`BATCH_MAX`] per host.
+    pub(super) async fn challenge(
+        &self,
+        agents: Vec<AgentId>,
+        reloads: bool,
+    ) -> BTreeMap<AgentId, SignedChallengeResponse> {
+        let (roster, mut hosts) = (self.mesh.roster(), BTreeMap::<NodeId, BTreeSet<AgentId>>::new());
+        for agent in agents.iter().filter_map(|agent| roster.agents.get(agent)) {
+            hosts.entry(agent.node).or_default().insert(agent.id);
+        }
+        let (input, cause) = (fresh_input(), self.mesh.post().stamp());
+        let ask = |(host, agents)| self.challenge_host(host, Challenge { agents, input, cause, reloads });
+        let answers = join_all(hosts.into_iter().map(ask)).await;
+        answers.into_iter().flatten().map(|signed| (signed.response.agent, signed)).collect()
+    }
+
+    async fn challenge_host(&self, host: NodeId, challenge: Challenge) -> Vec<SignedChallengeResponse> {
+        let (post, answer) = (self.mesh.post(), self.ask(host, Request::Challenge(challenge.clone())).await);
+        let (Ok(Answer::ChallengeResponses(answers)), Some(key)) = (answer, post.host_key(host)) else {
+            return Vec::new();
+        };
+        let counts = |signed: &SignedChallengeResponse| {
+            let said = &signed.response;
+            challenge.agents.contains(&said.agent)
+                && (said.input, said.cause) == (challenge.input, challenge.cause)
+                && signed.is_signed_by(&key, post.context())
+        };
+        answers.into_iter().take(BATCH_MAX).filter(counts).collect()
+    }
+
+    async fn re_execute(&self, reporter: NodeId, work: Work) -> Result<Finding, ConflictError> {
+        let (begun_us, cooldowns) = (monotonic_us(), || self.cooldowns.lock().unwrap_or_else(PoisonError::into_inner));
+        {
+            let mut cooldowns = cooldowns();
+            cooldowns.retain(|_, until_us| *until_us > begun_us);
+            if cooldowns.contains_key(&reporter) {
+                return Err(ConflictError::refused("rate limited: a task was recently re-executed for this reporter"));
+            }
+            cooldowns.insert(reporter, begun_us + RUNNING_US);
+        }
+        let (output, ended_us) = (self.tasks.re_execute(work).await, monotonic_us());
+        cooldowns().insert(reporter, ended_us + (ended_us - begun_us) * COOLDOWN_FACTOR);
+        Ok(output.map_or(Finding::Nothing, Finding::Ran))
+    }
+}

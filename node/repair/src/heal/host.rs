@@ -1,0 +1,182 @@
+//! Host-side healing: repairs the checkpoints and restarts the programs of this node's agents.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use mesh30k_api::agents::AttachedRow;
+use mesh30k_api::event_log::ChangeKind;
+use mesh30k_api::heal::{HealAction, HealOutcome, HealStep};
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{AgentId, Scope, TimeMs};
+use mesh30k_membership::mesh_ledger::MeshLedger as _;
+use mesh30k_p2p::Inbox;
+use mesh30k_runtime::{access, shared_tick, supervise};
+use mesh30k_tasks::attached::{Absence, Repair, Replicator};
+use mesh30k_tasks::checkpoints::WaitFor;
+use mesh30k_types::command::{MAX_SIGNED_COMMAND_BYTES, OperatorCommandError, ReplayGuard};
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::wire::Request;
+
+/// Time to wait for a restarted program to poll for work.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The reason why a host refused a request to heal.
+#[derive(Debug, thiserror::Error)]
+pub enum HealRefusal {
+    #[error(transparent)]
+    Order(#[from] OperatorCommandError),
+    #[error("cannot read the ledger")]
+    State(#[from] StateError),
+}
+
+/// Heals the agents that this node hosts. Clones share the same state.
+#[derive(Clone)]
+pub struct Healer {
+    pub(super) replicator: Replicator,
+    /// Serialises heal commands, so that a second command sees the repairs of the first.
+    turn: Arc<Mutex<()>>,
+    /// Replay protection. Every host receives the signed command, so a malicious host could replay it to keep
+    /// restarting other hosts' programs.
+    replay_guard: Arc<std::sync::Mutex<ReplayGuard>>,
+}
+
+impl Healer {
+    pub(super) fn new(replicator: Replicator) -> Self {
+        // Accept commands issued before this process started, so that a host can be healed right after a restart. A
+        // command can then be replayed once per restart, which is harmless.
+        Self { replicator, turn: Arc::default(), replay_guard: Arc::new(ReplayGuard::new(TimeMs(0)).into()) }
+    }
+
+    /// Verifies a heal command and rejects replays. Each node does this itself, regardless of which node forwarded the
+    /// command.
+    pub fn admit(&self, request: &Request) -> Result<(), HealRefusal> {
+        let Request::Order(signed) = request else { return Ok(()) };
+        let operators = self.replicator.ledger.operators()?;
+        let now = TimeMs(self.replicator.mesh.now().0.unsigned_abs() / 1_000);
+        let mut replay_guard = self.replay_guard.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(replay_guard.admit(signed, &self.replicator.ledger.context(), &operators.keys, now)?)
+    }
+
+    /// Serves heal requests until the network shuts down.
+    pub(super) async fn serve(&self, inbox: &mut Inbox) {
+        while let Some(mut inbound) = inbox.recv().await {
+            let Some(reply) = inbound.reply.take() else { continue };
+            let admit = || {
+                let pass = inbound.admit(&access::HEAL.quota).map_err(|over| over.to_string())?;
+                let request: Request =
+                    decode(&inbound.body, MAX_SIGNED_COMMAND_BYTES).map_err(|error| error.to_string())?;
+                self.admit(&request).map_err(|refusal| refusal.to_string())?;
+                Ok::<_, String>((self.clone(), request, pass))
+            };
+            match admit() {
+                Ok((healer, request, pass)) => drop(supervise::spawn("heal-host", async move {
+                    let steps = healer.repair_hosted(&request).await;
+                    drop(pass);
+                    reply.send(postcard::to_stdvec(&steps).unwrap_or_default().into());
+                })),
+                Err(reason) => reply.refuse(&reason),
+            }
+        }
+    }
+
+    /// Monitors attached programs and never returns. It logs an event when a program fails and cannot recover
+    /// automatically, and again when the program recovers.
+    pub(super) async fn watch_programs(&self) {
+        let (Replicator { attached, mesh, .. }, mut gone) = (&self.replicator, BTreeSet::new());
+        loop {
+            shared_tick::sleep(START_TIMEOUT).await;
+            for AttachedRow { agent, name, is_present, .. } in attached.rows() {
+                if is_present && gone.remove(&agent) {
+                    mesh.journal().info(
+                        ChangeKind::Failure,
+                        Scope::Agent(agent),
+                        "back",
+                        format!("{name} is polling for work again"),
+                    );
+                } else if !is_present
+                    && let Some(absence) = attached.absence(agent)
+                    && gone.insert(agent)
+                {
+                    let reason = match absence {
+                        Absence::Unsupervised => format!("{name} and its supervisor have stopped; attach it again"),
+                        Absence::NeverAsked => {
+                            format!(
+                                "{name} is running but not polling for work; restart it with `mesh30k heal \
+                                 agent:{agent}`"
+                            )
+                        }
+                    };
+                    mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
+                }
+            }
+        }
+    }
+
+    pub(super) async fn repair_hosted(&self, request: &Request) -> Vec<HealStep> {
+        let (mut agents, is_dry, mut steps) = (self.replicator.agents(), request.is_dry(), Vec::new());
+        agents.retain(|agent| request.scope().covers(agent.id, agent.cluster));
+        let _turn = if is_dry { None } else { Some(self.turn.lock().await) };
+        for agent in &agents {
+            steps.push(self.restore(agent.id, request).await);
+        }
+        steps.extend(join_all(agents.iter().map(|agent| self.restart(agent.id, is_dry))).await.into_iter().flatten());
+        steps
+    }
+
+    async fn restore(&self, agent: AgentId, request: &Request) -> HealStep {
+        let step = |outcome, detail: &str| HealStep::new(HealAction::Checkpoint, Scope::Agent(agent), outcome, detail);
+        if request.is_dry() {
+            let is_lost = self.replicator.attached.checkpoints().content(agent).is_none();
+            return step(
+                HealOutcome::Planned,
+                if is_lost {
+                    "restore the agent checkpoint from a replica"
+                } else {
+                    "verify the agent checkpoint and its replicas"
+                },
+            );
+        }
+        // Restoring without a quorum of replicas may discard newer state. Allow it only if the command names this agent
+        // explicitly. It must not be a side effect of healing a partitioned sector.
+        let wait_for = if request.scope() == Scope::Agent(agent) { WaitFor::AnyReplica } else { WaitFor::Quorum };
+        match self.replicator.repair(agent, wait_for).await {
+            Ok(repair @ Repair { lacking: 1.., .. }) => step(HealOutcome::Failed, &repair.to_string()),
+            Ok(repair) if repair.did_something() => step(HealOutcome::Repaired, &repair.to_string()),
+            Ok(repair) => step(HealOutcome::Healthy, &repair.to_string()),
+            Err(error) => step(HealOutcome::Failed, &error.to_string()),
+        }
+    }
+
+    /// Restarts an agent's program if it is down. Returns `None` if no program is attached to the agent.
+    async fn restart(&self, agent: AgentId, is_dry: bool) -> Option<HealStep> {
+        let (attached, me) = (&self.replicator.attached, self.replicator.mesh.me());
+        let (name, is_present) = (attached.row(agent)?.name, || attached.row(agent).is_some_and(|row| row.is_present));
+        let (outcome, detail) = if is_present() {
+            (HealOutcome::Healthy, format!("{name} is running"))
+        } else if attached.absence(agent) == Some(Absence::Unsupervised) {
+            (HealOutcome::Failed, format!("{name} and its supervisor have stopped; attach it again on node {me}"))
+        } else if is_dry {
+            (HealOutcome::Planned, format!("restart {name}"))
+        } else {
+            attached.request_restart(agent);
+            let back = async {
+                while !is_present() {
+                    sleep(POLL_INTERVAL).await;
+                }
+            };
+            match timeout(START_TIMEOUT, back).await {
+                Ok(()) => (HealOutcome::Repaired, format!("{name} was restarted")),
+                Err(_) => {
+                    (HealOutcome::Failed, format!("{name} was restarted on node {me} but has not polled for work yet"))
+                }
+            }
+        };
+        Some(HealStep::new(HealAction::Restart, Scope::Agent(agent), outcome, detail))
+    }
+}

@@ -1,0 +1,57 @@
+//! Atomic storage for small files that only the node's owner may read.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// An error from reading or writing an agent, token or agent checkpoint file.
+#[derive(Debug, thiserror::Error)]
+#[error("{path} cannot be {action}")]
+pub struct FileError {
+    path: PathBuf,
+    action: &'static str,
+    #[source]
+    source: io::Error,
+}
+
+impl FileError {
+    /// Creates the error for a failed write to `path`.
+    pub fn unwritten(path: &Path, source: io::Error) -> Self {
+        Self { path: path.to_owned(), action: "written", source }
+    }
+}
+
+/// Loads a JSON file, or returns the default value if the file does not exist.
+pub fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
+    let read = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        bytes => bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+    };
+    read.map_err(|source| FileError { path: path.to_owned(), action: "read (fix or remove it)", source })
+}
+
+/// Writes `value` as JSON with [`replace`].
+///
+/// # Errors
+/// The value cannot be serialised, or the file cannot be written.
+pub fn save(path: &Path, value: &impl Serialize) -> Result<(), FileError> {
+    replace(path, &serde_json::to_vec_pretty(value).map_err(|error| FileError::unwritten(path, error.into()))?)
+}
+
+/// Replaces a file atomically and durably. After a crash the file has either the old or the new content.
+pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
+    let (draft, folder) = (path.with_extension("part"), path.parent().unwrap_or(path));
+    let write = || {
+        fs::create_dir_all(folder)?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(&draft, path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(|source| FileError::unwritten(path, source))
+}

@@ -1,0 +1,88 @@
+// Header bar: overall health, age of the data and countdown to the next T, with the alert list below it.
+
+import { at, commandLine, draw, element, plural, say, span } from './text.js';
+
+/** The node counts as unresponsive after this long without a message. */
+const STALE_MS = 5000;
+/** Quiet window around T. The node sends nothing and the dashboard draws nothing, because it may share a CPU with agents. */
+const STILL_MS = { before: 2000, after: 500 };
+const TICK_MS = 250;
+
+/** @typedef {Omit<Api['Alert'], 'kind'>} Trouble */
+
+/** @type {Api['LiveState'] | undefined} */
+let state;
+/** Monotonic time of the last message. The browser's wall clock is never compared with the node's. */
+let heard = performance.now();
+/** @type {Trouble | undefined} */
+let lost;
+
+/** @param {Api['LiveState']} news */
+export function show(news) {
+  [state, heard, lost] = [news, performance.now(), undefined];
+  say(at('chain'), news.status.chain);
+  const { node, replay } = news.status;
+  say(at('who'), `${node === null ? 'not registered yet' : `node ${node}`}${replay ? ' · replayed latencies' : ''}`);
+  tick();
+}
+
+export function showLost(why, isStarting) {
+  lost = outage(why, isStarting ? 'wait' : 'fail');
+  tick();
+}
+
+/** @returns {Trouble} */
+const outage = (message, severity) => ({ message, severity, advice: state ? 'The data below is out of date.' : '', command: null, scope: null });
+
+const missed = () => state?.status.slis.rows.filter((row) => row.met === false).length ?? 0;
+
+/** @param {Trouble[]} troubles Most severe first. */
+function verdict(troubles) {
+  if (!state) return 'Connecting';
+  if (!troubles.length) return missed() ? `Running, ${plural(missed(), 'target')} missed` : 'Healthy';
+  const [{ severity, scope }] = troubles;
+  const alike = troubles.filter((trouble) => trouble.severity === severity).length;
+  /** @type {Record<Trouble['severity'], string>} */
+  const words = {
+    fail: plural(alike, 'failure'), frozen: scope === 'global' ? 'Frozen' : 'Partly frozen', wait: 'Not ready yet', warn: plural(alike, 'warning'),
+  };
+  return words[severity];
+}
+
+function tick() {
+  if (document.hidden) return;
+  const age = performance.now() - heard;
+  const left = state?.next_target_us ? (state.next_target_us - state.now_us) / 1000 - age : -Infinity;
+  const isAhead = left > -STILL_MS.after;
+  const isStill = isAhead && left < STILL_MS.before;
+  say(at('countdown').firstChild, isStill ? 'now' : isAhead ? `in ${span(left / 1000)}` : 'none');
+  at('countdown').toggleAttribute('data-near', isAhead && left < 10000);
+  // Always draw a fresh message: with back-to-back events, the node sends only in the gaps between them.
+  if (isStill && age > TICK_MS) return;
+  const silence = lost ?? (age > STALE_MS ? outage(`No update from the node for ${span(age / 1000)}.`, 'fail') : null);
+  const troubles = silence ? [silence] : state?.status.alerts ?? [];
+  const words = silence ? (silence.severity === 'wait' ? 'Starting' : 'No response') : verdict(troubles);
+  say(at('news').firstChild, state ? (age < 1500 ? 'now' : `${span(age / 1000)} ago`) : '–');
+  say(at('health'), words);
+  say(document.querySelector('title'), `${words} · mesh30k`);
+  at('health').dataset.severity = troubles[0]?.severity ?? (state && !missed() ? 'none' : 'wait');
+  document.body.toggleAttribute('data-stale', Boolean(silence));
+  list(troubles);
+}
+
+/** @param {Trouble[]} troubles */
+function list(troubles) {
+  const rows = at('troubles').firstChild;
+  at('troubles').hidden = !troubles.length;
+  // The text changes over time. Update it in place, so that a button is not replaced just before a click.
+  draw(rows, troubles.map(({ severity, scope, command }) => [severity, scope, command]), () => troubles.map(({ severity, scope, command }) =>
+    element('li', { 'data-severity': severity }, element('p', {}, element('b'), element('span')),
+      severity === 'frozen' && scope ? element('button', { 'data-order': 'thaw', 'data-scope': scope }, 'Thaw…') : command && commandLine(command))));
+  troubles.forEach(({ message, advice }, place) => {
+    const [first, second] = rows.children[place].firstChild.children;
+    say(first, message);
+    say(second, advice);
+  });
+}
+
+setInterval(tick, TICK_MS);

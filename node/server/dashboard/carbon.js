@@ -1,0 +1,59 @@
+// Carbon panel: a dot map of grid carbon intensity, and the countries that have nodes.
+
+import { read, world } from './client.js';
+import { at, count, draw, element, plural, say, shape } from './text.js';
+
+/** Polling interval. Oracles report hourly, and nodes rarely join from a new country. */
+const ASK_MS = 60000;
+/** Thresholds of the colour scale, in grams of CO2e per kilowatt-hour. */
+const STEPS_G = [100, 300, 500, 700];
+/** Maximum number of countries in the list. The map shows all of them. */
+const LISTED = 8;
+const NAMES = new Intl.DisplayNames('en', { type: 'region' });
+
+/** @type {World | undefined} */
+let map;
+let asked = { at: -Infinity, stage: '' };
+
+/** @param {Api['LiveState']} news */
+export async function show({ earnings, status }) {
+  const stage = `${earnings?.region} ${status.not_ready.length > 0}`;
+  if (stage === asked.stage && performance.now() < asked.at + ASK_MS) return;
+  asked = { at: performance.now(), stage };
+  // A failed request is retried at the next polling interval.
+  map ??= await world().catch(() => undefined);
+  const answer = await read('/v1/carbon/intensity').catch(() => undefined);
+  if (map && answer) render(map, answer, earnings?.region);
+}
+
+const grade = (grams) => (grams === undefined ? 'none' : STEPS_G.filter((step) => step <= grams).length);
+
+/**
+ * @param {World} map
+ * @param {Api['IntensityAnswer']} answer
+ */
+function render({ width, height, countries }, { regions, hosts }, mine) {
+  const grams = new Map(regions.map((row) => [row.region, row.mg_per_kwh / 1000]));
+  const live = regions.filter((row) => row.basis === 'oracles').length;
+  const title = (code) => shape('title', {}, `${NAMES.of(code)}: ${grams.has(code) ? `${count(grams.get(code))} g` : 'no data'}`);
+  const land = ([code, { dots }]) =>
+    shape('path', { 'data-grade': grade(grams.get(code)), d: dots.map((dot) => `M${dot % width} ${Math.floor(dot / width)}h0`).join('') }, title(code));
+  const pin = (code) => {
+    const [cx, cy] = countries[code].middle;
+    return shape('circle', { 'data-grade': grade(grams.get(code)), cx, cy, r: code === mine ? 1.7 : 1.1 }, title(code));
+  };
+  const cleanest = hosts.toSorted((one, other) => (grams.get(one) ?? 0) - (grams.get(other) ?? 0));
+  const listed = cleanest.filter((code, place) => place < LISTED || code === mine);
+  const row = (code) => element('li', { 'data-grade': grade(grams.get(code)) }, element('i'),
+    element('span', {}, NAMES.of(code), code === mine ? element('small', {}, ' this node') : null), element('b', {}, `${count(grams.get(code))} g`));
+  say(at('carbon-sum'), `nodes run in ${plural(hosts.length, 'country', 'countries')}`);
+  draw(at('carbon'), [[...grams], hosts, mine, live], () => [
+    shape('svg', { viewBox: `-1 -1 ${width + 1} ${height + 1}`, role: 'img', 'aria-label': 'Carbon intensity of electricity by country' },
+      ...Object.entries(countries).filter(([, { dots }]) => dots.length).map(land), ...hosts.filter((code) => code in countries).map(pin)),
+    element('ul', { class: 'countries', 'aria-label': 'Countries with nodes, cleanest first' }, ...listed.map(row),
+      hosts.length > listed.length ? element('li', { class: 'hint' }, `and ${hosts.length - listed.length} more`) : null),
+    element('ul', { class: 'legend' },
+      ...[0, ...STEPS_G].map((from) => element('li', { 'data-grade': grade(from) }, element('i'), from ? `from ${from}` : `under ${STEPS_G[0]}`)),
+      element('li', {}, `g CO₂e per kWh; yearly averages${live ? `, except ${live} from oracles` : ''}. Rings mark countries with nodes.`)),
+  ]);
+}

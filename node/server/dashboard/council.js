@@ -1,0 +1,35 @@
+// Council panel: shows the last council convened from this dashboard.
+
+import { read } from './client.js';
+import { at, clock, count, draw, element, say, sentence } from './text.js';
+
+let followed = '';
+
+/** Polls a council until its answers are revealed or another council is convened. */
+export async function follow(id) {
+  followed = id;
+  at('council').hidden = false;
+  at('council').focus();
+  try {
+    for (let query = ''; ; query = '?wait_ms=20000') {
+      const report = await read('/v1/councils/{id}', id, query);
+      if (followed === id) show(report);
+      if (followed !== id || report.complete) return;
+    }
+  } catch (error) {
+    say(at('council-sum'), sentence(error.message));
+  }
+}
+
+/** @param {Api['CouncilReport']} report */
+function show({ council, question, at_us: target, complete, groups, members }) {
+  const name = (agent) => members.find((member) => member.agent === agent)?.name || `agent ${agent}`;
+  const silent = members.length - groups.flatMap((group) => group.agents).length;
+  say(at('council-sum'), `${complete ? 'revealed at' : 'hidden until'} ${clock(target)}`);
+  draw(at('council-body'), [council, complete], () => [
+    element('h3', {}, question),
+    ...groups.map(({ answer, agents }) => element('blockquote', {}, ...answer.split('\n').map((line) => element('p', {}, line)),
+      element('small', {}, `${agents.length} of ${members.length}: ${agents.map(name).join(', ')}`))),
+    complete && silent > 0 && element('p', { class: 'hint' }, `${count(silent)} of ${members.length} did not answer in time.`),
+  ]);
+}

@@ -1,0 +1,181 @@
+// Event panel: shows how close to T the agents acted in the latest and earlier events.
+
+import { CLASSES } from './mesh.js';
+import { at, clock, count, draw, element, percent, plural, say, shape, span } from './text.js';
+
+/**
+ * Histogram bin edges, in microseconds. Bins near T have equal widths, so that their heights are comparable. Every edge is also an
+ * edge of the node's buckets, so no interpolation is needed.
+ */
+const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000, 6000, 8000, 10000, 20000, 50000];
+/** Bin edges for narrow screens. */
+const COARSE = [-10000, -5000, 0, 5000, 10000];
+const COARSE_BELOW_PX = 760;
+const HELD = 'The agents prepared early and waited until T';
+const THROWN = 'Best effort (throw): each agent acted when the message arrived. This mode has no timing guarantee and is excluded from the arrival SLO';
+const BAND_US = 10000;
+const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
+
+/** @type {Api['EventReport'][]} */
+let events = [];
+/** The event that the user selected. By default, the panel shows the last completed event. */
+let picked;
+let now = 0;
+
+/** @param {Api['EventReport']} event */
+const severity = (event) => (event.thrown ? 'wait' : event.estimated_within_10ms >= 0.95 * event.enrolled ? 'none' : 'warn');
+const BARS = { wait: 'bar-plain', none: 'bar-in', warn: 'bar-out' };
+const last = () => events.find((one) => one.state === 'complete') ?? events[0];
+const current = () => events.find((one) => one.event === picked) ?? last();
+
+/** @param {Api['EventReport'][]} news */
+export function show(news) {
+  events = news;
+  render();
+}
+
+/** Shows the event's age, so that it is not mistaken for the current state. */
+export function age(us) {
+  now = us;
+  const target = current()?.at_us;
+  say(at('event-sum'), !target ? '' : target > now ? `T is at ${clock(target)}` : `T was ${span((now - target) / 1e6)} ago`);
+}
+
+function render() {
+  const event = current();
+  age(now);
+  if (!event) {
+    draw(at('event-strip'), 'none', () => []);
+    draw(at('event-body'), 'none', () =>
+      element('p', { class: 'hint' }, 'An event makes all agents act at the same time, T. This node has not started one yet.'));
+    return;
+  }
+  const isOver = event.state === 'complete';
+  if (!isOver) {
+    const words = { planned: 'The event is being delivered.', running: 'T has passed; collecting the answers.',
+      decided: 'The quorum is decided; the last answers are still coming in.', cancelled: 'The event was cancelled.' };
+    draw(at('event-body'), [event.event, event.state], () => element('p', { class: 'hint' }, `${plural(event.enrolled, 'agent')} enrolled. ${words[event.state] ?? ''}`));
+  } else {
+    const width = at('event-body').clientWidth;
+    draw(at('event-body'), [event, width], () => [headline(event), histogram(event, width), classes(event)]);
+  }
+  strip(event);
+}
+
+/** @param {Api['EventReport']} event */
+function headline(event) {
+  const rest = [
+    event.conflict ? `${plural(event.conflict, 'agent')} in conflict` : '',
+    event.transit ? `${count(event.transit)} never answered` : '',
+    event.hedged ? `${plural(event.hedged, 'standby', 'standbys')} used for slow agents` : '',
+  ].filter(Boolean).join(', ');
+  return element('p', { class: 'headline', 'data-severity': severity(event) },
+    element('b', {}, percent(event.estimated_within_10ms, event.enrolled)),
+    element('span', {}, `An estimated ${count(event.estimated_within_10ms)} of ${plural(event.enrolled, 'agent')} acted within 10 ms of T.`,
+      element('small', {}, event.thrown ? THROWN : HELD, rest && ` (${rest})`, '.',
+        event.classes.every((row) => row.class !== 'F') && ' No human agents took part.')));
+}
+
+/**
+ * Counts the releases in each bin. The first and last bins are unbounded.
+ * @param {Api['ReleaseErrorRow'][]} errors
+ */
+function bins(errors, edges) {
+  const sums = new Array(edges.length + 1).fill(0);
+  for (const { from_us: from, to_us: to, count: number } of errors) {
+    const middle = from === null ? -Infinity : to === null ? Infinity : (from + to) / 2;
+    sums[edges.filter((edge) => edge <= middle).length] += number;
+  }
+  return sums;
+}
+
+const edge = (us) => `${us > 0 ? '+' : us < 0 ? '−' : ''}${Math.abs(us) / 1000}`;
+
+function range(edges, place) {
+  if (place === 0) return `more than ${-edges[0] / 1000} ms early`;
+  if (place === edges.length) return `more than ${edges.at(-1) / 1000} ms late`;
+  return `${edge(edges[place - 1])} to ${edge(edges[place])} ms`;
+}
+
+/** @param {Api['EventReport']} event */
+function histogram(event, width) {
+  const edges = width < COARSE_BELOW_PX ? COARSE : FINE;
+  const known = bins(event.errors, edges);
+  const sums = [...known, event.enrolled - known.reduce((sum, one) => sum + one, 0)];
+  const most = Math.max(1, ...sums);
+  const gap = width / 30;
+  const step = (width - gap) / sums.length;
+  const floor = HEIGHT - FOOT;
+  const left = (place) => place * step + (place === sums.length - 1 ? gap : 0);
+  const isIn = (place) => place > 0 && place < edges.length && edges[place - 1] >= -BAND_US && edges[place] <= BAND_US;
+  const first = sums.findIndex((_, place) => isIn(place));
+  const last = sums.findLastIndex((_, place) => isIn(place));
+  const drawing = shape('svg', { viewBox: `0 0 ${width} ${HEIGHT}`, class: 'histogram', 'aria-hidden': 'true' },
+    shape('rect', { class: 'band', x: left(first), y: 0, width: left(last + 1) - left(first), height: floor, rx: 4 }),
+    shape('line', { class: 'floor', x1: 0, x2: left(sums.length - 1) - gap + 4, y1: floor, y2: floor }),
+    shape('line', { class: 'floor', x1: left(sums.length - 1), x2: width, y1: floor, y2: floor }));
+  sums.forEach((sum, place) => {
+    const height = sum ? Math.max(2.5, ((floor - HEAD) * sum) / most) : 0;
+    const middle = left(place) + step / 2;
+    const kind = place === sums.length - 1 ? 'never' : isIn(place) ? 'in' : 'out';
+    if (sum) {
+      drawing.append(
+        shape('rect', { class: `bar-${kind}`, x: left(place) + 2, y: floor - height, width: step - 4, height, rx: 2.5 }),
+        shape('text', { class: 'value', x: middle, y: floor - height - 5 }, count(sum)));
+    }
+  });
+  edges.forEach((us, place) => {
+    const isT = us === 0;
+    drawing.append(shape('text', { class: isT ? 'tick t' : 'tick', x: left(place + 1), y: HEIGHT - 8 }, isT ? 'T' : `${edge(us)}${Math.abs(us) === BAND_US ? ' ms' : ''}`));
+    if (isT) drawing.append(shape('line', { class: 't', x1: left(place + 1), x2: left(place + 1), y1: 0, y2: floor }));
+  });
+  const word = (x, text) => drawing.append(shape('text', { class: 'tick', x, y: HEIGHT - 8 }, text));
+  word(left(sums.length - 1) + step / 2, 'never');
+  if (edges === FINE) {
+    word(step * 0.3, 'early');
+    word(left(edges.length) + step * 0.7, 'late');
+  }
+  const rows = sums.map((sum, place) => [place === sums.length - 1 ? 'never, or at an unknown time' : range(edges, place), sum]).filter(([, sum]) => sum);
+  return element('figure', {}, drawing, table('Release times relative to T', ['relative to T', 'agents'], rows, 'unseen'));
+}
+
+function table(caption, heads, rows, kind) {
+  return element('table', { class: kind }, element('caption', {}, caption),
+    element('thead', {}, element('tr', {}, ...heads.map((head) => element('th', { scope: 'col' }, head)))),
+    element('tbody', {}, ...rows.map(([name, ...values]) => element('tr', {}, element('th', { scope: 'row' }, name),
+      ...values.map((value) => element('td', {}, typeof value === 'number' ? count(value) : value))))));
+}
+
+/** @param {Api['EventReport']} event */
+function classes(event) {
+  return element('ul', { class: 'classes' }, element('li', {}, element('span', {}, 'Ready by T, by class')), ...event.classes.map((row) => {
+    const inTime = row.ready - row.late;
+    const meter = shape('svg', { viewBox: '0 0 100 5', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
+      shape('rect', { class: 'track', width: 100, height: 5 }),
+      shape('rect', { class: 'bar-out', width: (100 * row.ready) / row.enrolled, height: 5 }),
+      shape('rect', { class: 'bar-in', width: (100 * inTime) / row.enrolled, height: 5 }));
+    return element('li', { title: `${CLASSES[row.class]}: ${count(inTime)} of ${count(row.enrolled)} ready by T, ${count(row.late)} late` },
+      element('b', {}, row.class), meter, element('span', {}, percent(inTime, row.enrolled)));
+  }));
+}
+
+new ResizeObserver(() => { if (events.length) render(); }).observe(at('event-body'));
+
+/** @param {Api['EventReport']} shown */
+function strip(shown) {
+  const rows = events.slice(0, 10).reverse();
+  draw(at('event-strip'), [shown.event, rows.map((row) => [row.event, row.state, row.estimated_within_10ms])], () =>
+    rows.length < 2 ? [] : rows.map((row) => {
+      const share = row.enrolled ? row.estimated_within_10ms / row.enrolled : 0;
+      const button = element('button', { type: 'button', 'aria-pressed': row === shown ? 'true' : 'false' },
+        shape('svg', { viewBox: '0 0 10 24', preserveAspectRatio: 'none', 'aria-hidden': 'true' },
+          shape('rect', { class: 'track', width: 10, height: 24 }),
+          shape('rect', { class: BARS[severity(row)], y: 24 - 24 * share, width: 10, height: 24 * share })),
+        element('span', {}, clock(row.at_us), row.thrown && ' best effort'), element('b', {}, row.state === 'complete' ? percent(row.estimated_within_10ms, row.enrolled) : row.state));
+      button.addEventListener('click', () => {
+        picked = row === last() ? null : row.event;
+        render();
+      });
+      return button;
+    }));
+}

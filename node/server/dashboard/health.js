@@ -1,0 +1,47 @@
+// Health and SLO panels: operating mode, freezes, circuit breakers, recent event log entries and SLIs.
+
+import { at, clock, count, delay, draw, element, facts, plural, say, scopeName, some, span } from './text.js';
+
+const CHANGES = 4;
+
+const words = (name) => name.replaceAll('_', ' ');
+/** "full" alone could be misread as "at capacity". */
+const mode = (name) => (name === 'full' ? 'full service' : words(name));
+
+/** @param {Api['LiveState']} news */
+export function show({ status: { conflicts, freezes, health, slis: figures }, event_log: eventLog }) {
+  const breakers = health.breakers.map(({ scope, state }) => `${scopeName(scope)} ${words(state)}`);
+  facts(at('health-facts'), [
+    ['Mode', freezes.length && health.mode === 'full' ? null : mode(health.mode ?? 'forming')],
+    ['Frozen', some(freezes.map(({ scope }) => scopeName(scope)))],
+    ['Tripped circuit breakers', some(breakers) || 'none'],
+    ['Confirmed down', nodes(health.down) || 'none'],
+    ['Conflicts', conflicts.logged ? `${count(conflicts.open)} open of ${count(conflicts.logged)}` : 'none'],
+    ['In quarantine', conflicts.quarantined ? plural(conflicts.quarantined, 'agent') : null],
+  ]);
+  const changes = eventLog.slice(0, CHANGES);
+  draw(at('journal'), changes, () => changes.map(change));
+  const gap = figures.unresponsive.length ? `; no data from ${nodes(figures.unresponsive)}` : '';
+  say(at('figures-sum'), figures.sectors.length ? `last 24 hours, ${some(figures.sectors.map((sector) => `sector ${sector}`))}${gap}` : '');
+  draw(at('figures'), figures.rows.map((row) => [row.value, row.met]),
+    () => (figures.rows.length ? figures.rows.map(figure) : element('li', { class: 'hint' }, 'No data yet.')));
+}
+
+const nodes = (all) => some(all.map((node) => `node ${node}`));
+
+/** @param {Api['Change']} change */
+function change({ at: time, kind, subject, state, reason, is_warning: isWarning }) {
+  const what = { failure: words(state), mode: mode(state) }[kind] ?? `${kind} ${words(state)}`;
+  return element('li', { 'data-severity': isWarning ? 'warn' : 'none' }, element('small', {}, clock(time * 1000)),
+    element('p', {}, element('b', {}, `${subject === 'global' ? 'the mesh' : scopeName(subject)}: ${what}`),
+      element('small', {}, reason)));
+}
+
+/** @param {Api['SliRow']} row */
+function figure({ label, unit, value, target, at_least: isFloor, met }) {
+  // Round in the unfavourable direction, so that a near miss never appears to meet the target.
+  const text = (number) => (unit === 'ms' ? (number < 60000 ? delay(number * 1000) : span(number / 1000)) : `${(isFloor ? Math.floor : Math.ceil)(number / 100) / 100} %`);
+  const [severity, mark, name] = met === null ? ['wait', '·', 'no data yet'] : met ? ['none', '✓', 'met'] : ['warn', '✕', 'missed'];
+  return element('li', { 'data-severity': severity }, element('i', { role: 'img', 'aria-label': name }, mark), element('span', {}, label),
+    value === null ? element('small', {}, 'no data') : element('b', {}, text(value)), element('small', {}, `${isFloor ? '≥' : '≤'} ${text(target)}`));
+}

@@ -1,0 +1,136 @@
+// Command dialog. It previews the effect and shows the equivalent CLI command. If the dashboard server holds a key, it signs
+// exactly the request that was previewed.
+
+import { read, send, signer } from './client.js';
+import * as council from './council.js';
+import { KINDS } from './kinds.js';
+import { chosenScope, sectors } from './mesh.js';
+import { at, command, commandLine, draw, element, say, scopeName, sentence } from './text.js';
+
+/** Debounce delay between the last keystroke and the preview request. */
+const TYPING_MS = 200;
+/** Retry interval for a refused preview, because the mesh may still be starting. */
+const RETRY_MS = 3000;
+const NOTICE_MS = 8000;
+
+const [dialog, form, go] = [at('order'), at('order-form'), at('order-go')];
+/** Data attributes of the button that opened the dialog. */
+let given;
+let previewed;
+/** Incremented on every change, so that stale responses can be ignored. */
+let turn = 0;
+/** Number of operator signatures required. */
+let threshold = 0;
+let noticeTimer = 0;
+
+const kind = () => KINDS[given.order];
+const keys = () => signer?.keys.filter((key) => key.is_operator || kind().isForAll).map((key) => key.name) ?? [];
+const options = (select, values, name = (value) => value) => select.replaceChildren(...values.map((value) => element('option', { value }, name(value))));
+
+export function ask(data) {
+  given = { ...data };
+  form.reset();
+  const first = given.scope ?? (given.order === 'freeze' ? chosenScope() : 'global');
+  const others = given.order === 'thaw' ? [] : ['global', ...sectors().map((sector) => `sector:${sector}`)];
+  options(form.elements.scope, [...new Set([first, ...others])], scopeName);
+  options(form.elements.key, keys());
+  for (const field of form.querySelectorAll('[name]')) {
+    field.disabled = field.name === 'key' ? !keys().length : !kind().fields.includes(field.name);
+    field.parentElement.hidden = field.disabled;
+  }
+  say(at('order-title'), kind().title);
+  say(at('order-how'), keys().length ? 'Equivalent command:'
+    : 'No signing key is available for this. Open the URL that “mesh30k dashboard” prints, or run this command on the machine that has your key:');
+  at('order-fields').disabled = false;
+  dialog.dataset.kind = at('order-other').dataset.verb = given.order;
+  update();
+  if (!dialog.open) dialog.showModal();
+  (form.querySelector('[required]:enabled') ?? form.querySelector('[name]:enabled')).focus();
+  if (kind().isJoint && !threshold) learnThreshold();
+}
+
+async function learnThreshold() {
+  threshold = await read('/v1/genesis').then((genesis) => genesis.operators.threshold, () => 0);
+  if (threshold > 1 && !at('order-fields').disabled) update();
+}
+
+function update() {
+  const values = { ...given, ...Object.fromEntries(new FormData(form)) };
+  const [isJoint, isComplete] = [kind().isJoint && threshold > 1, !form.querySelector(':invalid')];
+  const key = values.key ?? (kind().isForAll ? 'node' : null);
+  const line = command(...kind().words(values), ...(isJoint ? ['--out', `${given.order}.json`] : []), ...(key ? ['--key', key] : []),
+    '--api', signer?.node ?? location.origin);
+  say(at('order-effect'), kind().effect(values) + (isJoint ? ` ${threshold} operators must sign.` : ''));
+  draw(at('order-command'), line, () => commandLine(line));
+  at('order-other').hidden = !isJoint;
+  say(go, !values.key ? 'Copy the command' : isJoint ? 'Sign and save the file' : kind().title);
+  go.disabled = !isComplete || Boolean(values.key);
+  tell('');
+  const mine = ++turn;
+  if (isComplete && values.key) setTimeout(() => mine === turn && preview(values, mine), TYPING_MS);
+}
+
+async function preview(values, mine) {
+  try {
+    const request = { key: values.key, order: await kind().order(values) };
+    const { said } = await send('preview', request);
+    if (mine !== turn) return;
+    [previewed, go.disabled] = [request, false];
+    tell(said);
+  } catch (error) {
+    if (mine === turn) tell(sentence(error.message), 'fail');
+    setTimeout(() => mine === turn && dialog.open && preview(values, mine), RETRY_MS);
+  }
+}
+
+async function execute() {
+  const [mine, name] = [++turn, `${given.verb ?? given.order}.json`];
+  go.disabled = at('order-fields').disabled = true;
+  tell('Signing and sending…', 'wait');
+  // If the user has closed the dialog in the meantime, show the result as a notice.
+  const report = (text, severity) => (mine === turn && dialog.open ? tell : notice)(text, severity);
+  try {
+    const outcome = await send('execute', previewed);
+    if (outcome.file) {
+      element('a', { download: name, href: `data:application/json,${encodeURIComponent(outcome.file)}` }).click();
+      return report(`${outcome.said} Send the downloaded file ${name} to the next operator.`, 'warn');
+    }
+    if (mine === turn) dialog.close();
+    notice(outcome.said, 'none');
+    if (outcome.council) council.follow(outcome.council);
+  } catch (error) {
+    report(sentence(error.message), 'fail');
+    if (mine === turn) go.disabled = at('order-fields').disabled = false;
+  }
+}
+
+function tell(text, severity = 'none') {
+  at('order-said').dataset.severity = severity;
+  draw(at('order-said'), text, () => text.split('\n').map((line) => line && element('p', {}, line)));
+}
+
+function notice(text, severity) {
+  at('notice').dataset.severity = severity;
+  say(at('notice'), text);
+  clearTimeout(noticeTimer);
+  noticeTimer = setTimeout(() => say(at('notice'), ''), NOTICE_MS);
+}
+
+async function copy() {
+  try {
+    await navigator.clipboard.writeText(at('order-command').textContent);
+    say(go, 'Copied');
+  } catch {
+    // Clipboard access was denied, so select the text for manual copying.
+    getSelection()?.selectAllChildren(at('order-command'));
+    say(go, 'Selected; copy it manually');
+  }
+}
+
+form.addEventListener('input', update);
+form.addEventListener('submit', (event) => {
+  event.preventDefault();
+  if (keys().length) execute();
+  else copy();
+});
+at('order-close').addEventListener('click', () => dialog.close());

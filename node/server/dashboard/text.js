@@ -1,0 +1,123 @@
+// Formatting and DOM helpers. To prevent XSS, untrusted text is only inserted as text nodes; the dashboard never parses HTML.
+
+/** Control, bidirectional and zero-width characters. A proposal title could use them to disguise the text next to it. */
+const STEERING = /[\p{Cc}\u00ad\u061c\u180e\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/gu;
+const visible = (text) => text.replace(STEERING, (letter) => `\\u${letter.charCodeAt(0).toString(16).padStart(4, '0')}`);
+
+/** @returns {any} */
+export const at = (id) => document.getElementById(id);
+
+/** Creates an HTML element with attributes and children. Strings become text nodes. */
+export function element(tag, attributes = {}, ...children) {
+  return fill(document.createElement(tag), attributes, children);
+}
+
+/** Like `element`, but for SVG. */
+export function shape(tag, attributes = {}, ...children) {
+  return fill(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children);
+}
+
+function fill(node, attributes, children) {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (value !== null && value !== undefined && value !== false) node.setAttribute(name, value);
+  }
+  node.append(...children.filter(Boolean).map((child) => (typeof child === 'string' ? visible(child) : child)));
+  return node;
+}
+
+/** Sets an element's text only if it changed, which avoids repaints and repeated screen reader announcements. */
+export function say(node, text) {
+  const shown = visible(text);
+  if (node.textContent !== shown) node.textContent = shown;
+}
+
+/** Replaces an element's children, but only if `key` (the data that they are built from) has changed. */
+export function draw(node, key, make) {
+  const text = JSON.stringify(key) ?? '';
+  if (node.drawnFrom === text) return;
+  node.drawnFrom = text;
+  node.replaceChildren(...[make()].flat().filter(Boolean));
+}
+
+/** Renders name and value pairs as a description list, skipping empty values. */
+export function facts(node, rows) {
+  const shown = rows.filter(([, value]) => value !== null && value !== undefined && value !== '');
+  draw(node, shown, () => shown.flatMap(([name, value]) => [element('dt', {}, name), element('dd', {}, String(value))]));
+}
+
+/** Creates a number formatter. Reuse it: constructing one costs more than drawing a panel. */
+function format(options) {
+  const { format: write } = new Intl.NumberFormat('en', options);
+  return (number) => write(number).replaceAll(',', '\u202f');
+}
+
+export const count = format({ maximumFractionDigits: 0 });
+const rough = format({ maximumSignificantDigits: 3 });
+const cents = format({ minimumFractionDigits: 2, maximumFractionDigits: 2 });
+
+export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(1)}.`;
+export const scopeName = (scope) => (scope === 'global' ? 'everything' : scope.replace(':', ' '));
+
+/** Lists the first three items and counts the rest. */
+export const some = (all) => all.slice(0, 3).join(', ') + (all.length > 3 ? ` and ${all.length - 3} more` : '');
+
+export const plural = (number, one, many = `${one}s`) => `${count(number)} ${number === 1 ? one : many}`;
+
+/** Formats a share as a percentage. Shows 0 % and 100 % only if they are exact. */
+export function percent(part, whole) {
+  if (!whole) return '–';
+  const value = (100 * part) / whole;
+  if (part === whole || !part) return part ? '100 %' : '0 %';
+  return `${Math.min(value, 99.9).toFixed(value < 10 || value >= 99 ? 1 : 0)} %`;
+}
+
+/** Formats a delay given in microseconds, choosing a readable unit. */
+export function delay(us) {
+  const ms = us / 1000;
+  if (ms < 1) return `${Math.round(us)} µs`;
+  if (ms < 10) return `${ms.toFixed(1)} ms`;
+  if (ms < 1000) return `${Math.round(ms)} ms`;
+  return ms < 10000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 1000)} s`;
+}
+
+/** Formats a duration given in seconds. */
+export function span(seconds) {
+  const s = Math.max(0, Math.round(seconds));
+  if (s < 100) return `${s} s`;
+  const minutes = Math.round(s / 60);
+  if (minutes < 60 || (minutes < 100 && minutes % 60)) return `${minutes} min`;
+  if (minutes < 48 * 60) return `${Math.floor(minutes / 60)} h${minutes % 60 ? ` ${minutes % 60} min` : ''}`;
+  return `${Math.round(minutes / 1440)} days`;
+}
+
+const TIME = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
+/** Formats a Unix timestamp in microseconds as a time of day. */
+export const clock = (us) => TIME.format(us / 1000);
+export const minute = (ms) => TIME.format(ms).slice(0, 5);
+
+/** Formats uFTNS as FTNS. Small amounts are never rounded to zero. */
+export const amount = (uftns) => (uftns < 1e6 ? rough : cents)(uftns / 1e6);
+export const tokens = (uftns) => `${amount(uftns)} FTNS`;
+
+/** Scales a number to the best of `units`, each of which is 1,000 times the previous one. */
+function scaled(number, units) {
+  const step = Math.max(0, units.findLastIndex((_, power) => number >= 1000 ** power));
+  return [rough(number / 1000 ** step), units[step]];
+}
+
+export const mass = (ug) => scaled(ug, ['µg', 'mg', 'g', 'kg', 't'].map((unit) => `${unit} CO₂e`));
+export const energy = (mj) => scaled(mj / 3.6, ['µWh', 'mWh', 'Wh', 'kWh', 'MWh']).join(' ');
+
+export const bytes = (number) => (number >= 2 ** 30 ? `${(number / 2 ** 30).toFixed(number < 2 ** 33 ? 1 : 0)} GiB` : `${Math.round(number / 2 ** 20)} MiB`);
+
+/** Renders a command for copying, without line breaks at hyphens. */
+export function commandLine(text) {
+  const words = text.split(' ').flatMap((word) => [' ', element('span', {}, word)]);
+  return element('pre', { class: 'command', tabindex: 0 }, ...words.slice(1));
+}
+
+/** Builds a mesh30k command line, quoting each argument for POSIX shells. */
+export function command(...args) {
+  const quote = (arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", `'\\''`)}'`);
+  return ['mesh30k', ...args].map((arg) => quote(String(arg))).join(' ');
+}

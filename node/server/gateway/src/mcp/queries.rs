@@ -1,0 +1,88 @@
+//! Read-only MCP tools.
+
+use mesh30k_api::carbon::IntensityAnswer;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::{AccountId, Region};
+use mesh30k_types::skill::Skill;
+use rmcp::schemars::{self, JsonSchema};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::tool::Tool;
+use crate::refusal::GatewayError;
+
+/// Maximum number of agents returned. The list is limited because each row uses up some of the model's input tokens.
+const AGENTS_SHOWN: usize = 50;
+
+/// List the 50 cheapest available agents, with name, skill, price (per task, or per 1,000 tokens for `infer`),
+/// reliability, country and energy source. Free.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Find {
+    /// Filter by skill: `infer` (language models), `run` (programs) or `review` (people).
+    #[schemars(with = "Option<String>")]
+    skill: Option<Skill>,
+}
+
+impl Tool for Find {
+    const IS_READ_ONLY: bool = true;
+
+    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
+        let sellers = node.sellers(self.skill)?;
+        let shown = sellers.iter().take(AGENTS_SHOWN).map(|row| {
+            json!({
+                "name": row.name,
+                "skill": row.skill(),
+                "price_uftns": row.price_uftns,
+                "reliability_ppm": row.reliability_ppm,
+                "country": row.region,
+                "energy": row.energy,
+            })
+        });
+        Ok(json!({ "agents": shown.collect::<Value>(), "found": sellers.len() }))
+    }
+}
+
+/// Show your spending limit, how much of it you have spent, and the balance of the node's account, which pays for your
+/// tasks. Free.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Balance {
+    /// Show the balance of this account (`ftns1...`) instead.
+    #[schemars(with = "Option<String>")]
+    account: Option<AccountId>,
+}
+
+impl Tool for Balance {
+    const IS_READ_ONLY: bool = true;
+
+    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
+        Ok(match self.account {
+            Some(account) => json!({ "account": account, "balance_uftns": node.account(&account)?.balance_uftns }),
+            None => json!(node.budget()?),
+        })
+    }
+}
+
+/// Show the carbon intensity of electricity (mg CO2e per kWh) and its data source for each country where the mesh has
+/// nodes, cleanest first. The footprint of an individual task is in its bill. Free.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Carbon {
+    /// Show this country instead, given as a two-letter code such as `DE`.
+    #[schemars(with = "Option<String>")]
+    country: Option<Region>,
+}
+
+impl Tool for Carbon {
+    const IS_READ_ONLY: bool = true;
+
+    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
+        let query = self.country.map(|country| format!("?region={country}")).unwrap_or_default();
+        let IntensityAnswer { mut regions, hosts, table_source, .. } =
+            node.get(&format!("/v1/carbon/intensity{query}"))?;
+        regions.retain(|row| self.country.is_some() || hosts.contains(&row.region));
+        regions.sort_by_key(|row| row.mg_per_kwh);
+        Ok(json!({ "countries": regions, "table_source": table_source }))
+    }
+}

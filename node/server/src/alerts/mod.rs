@@ -1,0 +1,322 @@
+//! Alert rules. They turn a node's status into a list of alerts. The `status`, `top` and `why` commands and the
+//! dashboard all show this list. Sans-IO.
+
+#[cfg(test)]
+mod tests;
+
+use mesh30k_api::alerts::Severity::{Fail, Frozen, Wait, Warn};
+use mesh30k_api::alerts::{Alert, AlertKind as Kind};
+use mesh30k_api::events::EventReport;
+use mesh30k_api::freezes::FreezeRow;
+use mesh30k_api::health::{BreakerRow, HealthReport};
+use mesh30k_api::report::SliRow;
+use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability, Status};
+use mesh30k_ledger::features::governance::ElectedRole;
+use mesh30k_ledger::types::{AccountId, NodeId, Scope, SpanMs, TimeMs, Uftns};
+use mesh30k_membership_core::conflict::ConflictCounts;
+use mesh30k_membership_core::health::Mode;
+use mesh30k_membership_core::sli::{Counts, Share, Sli};
+use mesh30k_runtime::disk::DiskState;
+
+/// Maximum number of alerts listed per kind and severity. The rest are summarised as a count.
+const ALERTS_PER_KIND_MAX: usize = 8;
+/// Alert threshold for the error bound of mesh time. The bound is half the round-trip time to a validator, so network
+/// distance alone can add tens of milliseconds.
+const CLOCK_BOUND_US: u64 = 100_000;
+/// Alert threshold for the system clock's offset from mesh time. Transaction expiry depends on the system clock.
+const CLOCK_OFFSET_US: u64 = 2_000_000;
+/// Alert threshold for low funds. This is a tenth of a starter grant, enough for only a few more transaction fees.
+const LOW_FUNDS: Uftns = Uftns(1_000);
+/// An expiry alert is raised this long before the expiry. This leaves enough time for a governance vote.
+const NOTICE_MS: u64 = 14 * 24 * 3_600_000;
+/// How long an alert is shown after an event misses its SLO target. A later event that meets the target clears the
+/// alert.
+const EVENT_NOTICE_MS: u64 = 600_000;
+/// If no new block arrives for this long, the node suspects a network partition. Even an idle chain produces three
+/// blocks in this time.
+const SILENCE_MS: u64 = 15_000;
+const DOCTOR: &str = "mesh30k doctor";
+
+/// A problem reported by one of the node's components: its kind and message.
+pub(super) type ReportedProblem = (Kind, String);
+
+/// Inputs to the alert rules, in addition to the [`Status`].
+#[derive(Default)]
+pub(super) struct AlertInputs {
+    pub(super) not_ready: Vec<ReportedProblem>,
+    pub(super) warnings: Vec<ReportedProblem>,
+    /// Mesh time minus system time.
+    pub(super) clock_offset_us: i64,
+    pub(super) clock_bound_us: Option<u64>,
+    pub(super) account: Option<OwnAccount>,
+    pub(super) network_ends: Option<TimeMs>,
+    pub(super) outage: Outage,
+    /// The most recently completed `hold` event started by this node.
+    pub(super) last_event: Option<EventReport>,
+}
+
+/// The nodes that are considered down, because other nodes reported them or their heartbeats stopped.
+#[derive(Default)]
+pub(super) struct Outage {
+    pub(super) nodes: Vec<NodeId>,
+    /// The agents on these nodes, as a share of all agents in the mesh.
+    pub(super) agents: Share,
+    /// True if the remaining validators are fewer than a quorum.
+    pub(super) blocks_finality: bool,
+    /// True if this node is itself reported as down. It is not listed in `nodes`, because it is evidently running and
+    /// gets a separate alert.
+    pub(super) is_self_reported_down: bool,
+}
+
+/// The node's account.
+pub(super) struct OwnAccount {
+    pub(super) id: AccountId,
+    /// Funds available for fees: balance plus starter grant.
+    pub(super) funds: Uftns,
+    pub(super) locked_until: Option<TimeMs>,
+    /// The account's elected roles, each with the time at which the appointment ends.
+    pub(super) roles: Vec<(ElectedRole, TimeMs)>,
+}
+
+/// Returns all alerts, most severe first. Within a severity, root causes come before their symptoms.
+pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Alert> {
+    let now = TimeMs(status.clock.0.saturating_add_signed(alert_inputs.clock_offset_us / 1_000));
+    let mut all: Vec<Alert> = connection(status, now).into_iter().collect();
+    all.extend(alert_inputs.not_ready.iter().map(|complaint| reported_alert(complaint, true)));
+    all.extend(status.registration_failure.as_deref().map(|failure| {
+        Alert::new(Kind::NotReady, Wait, &format!("{failure}; leave the node running, it retries automatically"))
+    }));
+    // Report an outage once, not once per sector.
+    all.extend(alert_inputs.outage.is_self_reported_down.then(unheard));
+    all.extend(outage(&alert_inputs.outage));
+    all.extend(
+        alert_inputs
+            .warnings
+            .iter()
+            .filter(|(kind, _)| *kind != Kind::Down)
+            .map(|message| reported_alert(message, false)),
+    );
+    all.extend(alert_inputs.last_event.as_ref().and_then(|event| arrival(event, now)));
+    all.extend(status.freezes.iter().map(|freeze| frozen(freeze, now)));
+    all.extend(health(&status.health));
+    all.extend(conflicts(&status.conflicts));
+    all.extend(disk(status));
+    all.extend(clock(alert_inputs));
+    all.extend(status.background_jobs.iter().filter_map(job));
+    all.extend(alert_inputs.account.iter().flat_map(|own| account(own, status, now)));
+    all.extend(alert_inputs.network_ends.and_then(|ends| network(ends, now)));
+    all.sort_by_key(|trouble| (trouble.severity, trouble.kind));
+    all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind)).flat_map(bounded).collect()
+}
+
+fn bounded(alike: &[Alert]) -> impl Iterator<Item = Alert> {
+    let more = |next: &Alert| {
+        Alert::new(next.kind, next.severity, &format!("and {} more similar alerts", alike.len() - ALERTS_PER_KIND_MAX))
+    };
+    alike.iter().take(ALERTS_PER_KIND_MAX).cloned().chain(alike.get(ALERTS_PER_KIND_MAX).map(more))
+}
+
+fn reported_alert((kind, message): &ReportedProblem, blocks_readiness: bool) -> Alert {
+    let severity = match kind {
+        _ if !blocks_readiness => Warn,
+        Kind::NotReady => Wait,
+        _ => Fail,
+    };
+    let trouble = Alert::new(*kind, severity, message);
+    match kind {
+        Kind::Upgrade => trouble.with_command("mesh30k update"),
+        Kind::Mesh => trouble.with_command("mesh30k mesh tree"),
+        _ => trouble,
+    }
+}
+
+fn connection(status: &Status, now: TimeMs) -> Option<Alert> {
+    // If a node without peers is the leader, this is a single-node network. No alert is needed.
+    if status.peers == 0 && (status.node.is_none() || status.leader != status.node) {
+        let severity = if status.not_ready.is_empty() { Fail } else { Wait };
+        let message =
+            "no peer is connected; the node keeps retrying. If this persists, check its outbound connectivity";
+        return Some(Alert::new(Kind::Unreachable, severity, message).with_command(DOCTOR));
+    }
+    // A dead connection can appear open for minutes, so also check whether blocks and heartbeats still arrive.
+    let HealthReport { mode, active, counted, .. } = &status.health;
+    if mode.is_some() && *counted > 0 && *active == 0 && now.since_ms(status.final_time) > SILENCE_MS {
+        let message = "this node receives neither blocks nor agent heartbeats: it is partitioned, or most other nodes \
+             are down; check its network connectivity first";
+        return Some(Alert::new(Kind::Unreachable, Fail, message).with_command(DOCTOR));
+    }
+    let message = "this node is reachable only over its outbound connections; forward its port on the router so that \
+         other nodes behind NAT can connect";
+    (status.reachability == Reachability::Outbound).then(|| Alert::new(Kind::Unreachable, Warn, message))
+}
+
+fn unheard() -> Alert {
+    let message = "this node's recent heartbeats were not recorded: it is partitioned, or its sector is down. As a \
+         result, its agents count as offline, and its list of failed nodes may be incomplete";
+    Alert::new(Kind::Down, Warn, message).with_command(DOCTOR)
+}
+
+fn outage(Outage { nodes, agents, blocks_finality, .. }: &Outage) -> Option<Alert> {
+    let mut named: Vec<String> = nodes.iter().take(ALERTS_PER_KIND_MAX).map(NodeId::to_string).collect();
+    named.extend((nodes.len() > named.len()).then(|| format!("{} more", nodes.len() - ALERTS_PER_KIND_MAX)));
+    let (who, them) = match named.split_last()? {
+        (only, []) => (format!("node {only} is"), "it"),
+        (last, others) => (format!("nodes {} and {last} are", others.join(", ")), "them"),
+    };
+    let ledger = if *blocks_finality { ". Too few validators are left to finalise blocks" } else { "" };
+    let message = format!(
+        "{who} down, affecting {} of {} agents{ledger}; restart {them}, or run this command there",
+        agents.part, agents.whole
+    );
+    Some(Alert::new(Kind::Down, if *blocks_finality { Fail } else { Warn }, &message).with_command(DOCTOR))
+}
+
+fn arrival(event: &EventReport, now: TimeMs) -> Option<Alert> {
+    let arrival = Share::new(event.estimated_within_10ms, event.enrolled);
+    let row = SliRow::new(Sli::Arrival, &Counts { arrival, ..Counts::default() });
+    let target = TimeMs(u64::try_from(event.at_us / 1_000).ok()?);
+    (row.met == Some(false) && now.since_ms(target) < EVENT_NOTICE_MS).then(|| {
+        let message = format!(
+            "in the last event with the hold strategy, only {} of {} agents acted in time (target {})",
+            arrival.part,
+            arrival.whole,
+            row.target_text()
+        );
+        Alert::new(Kind::Arrival, Warn, &message).with_command(format!("mesh30k why late {}", event.event))
+    })
+}
+
+fn frozen(FreezeRow { scope, reason, until, recorded }: &FreezeRow, now: TimeMs) -> Alert {
+    let (name, left) = (scope_name(*scope), SpanMs(until.since_ms(now)));
+    let unrecorded = if *recorded { "" } else { ". The ledger has not recorded it yet" };
+    let message = format!(
+        "{name} is frozen: “{reason}”. The freeze expires in {left}, at {until}{unrecorded}; operators can \
+         thaw it sooner"
+    );
+    let trouble = Alert { scope: Some(*scope), ..Alert::new(Kind::Frozen, Frozen, &message) };
+    trouble.with_command(format!("mesh30k thaw --scope {scope} --reason WHY"))
+}
+
+fn scope_name(scope: Scope) -> String {
+    if scope == Scope::Global { "everything".to_owned() } else { scope.to_string().replace(':', " ") }
+}
+
+fn health(report: &HealthReport) -> Vec<Alert> {
+    let mode = report.mode.filter(|mode| *mode != Mode::Full).map(|mode| {
+        let severity = if matches!(mode, Mode::DegradedSevere | Mode::Emergency) { Fail } else { Warn };
+        let restriction = mode.restriction();
+        let message = format!(
+            "too few agents are active, so the mesh is in mode {mode}: {restriction}; it recovers \
+             automatically some time after the agents return"
+        );
+        Alert::new(Kind::Mode, severity, &message)
+    });
+    mode.into_iter().chain(report.breakers.iter().map(breaker)).collect()
+}
+
+fn breaker(BreakerRow { scope, reason, is_manual, .. }: &BreakerRow) -> Alert {
+    let (advice, command) = if *is_manual {
+        ("an operator opened the breaker and can close it", format!("mesh30k breaker close {scope} --reason WHY"))
+    } else {
+        ("the breaker closes automatically when probes succeed", "mesh30k breaker list".to_owned())
+    };
+    let message = format!("{} is isolated by its circuit breaker: “{reason}”; {advice}", scope_name(*scope));
+    Alert { scope: Some(*scope), ..Alert::new(Kind::Breaker, Warn, &message) }.with_command(command)
+}
+
+fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) -> Option<Alert> {
+    (*open > 0 || *quarantined > 0).then(|| {
+        let counts = [
+            ("Conflicts waiting for an operator", open),
+            ("Urgent conflicts", urgent),
+            ("Agents in quarantine", quarantined),
+        ];
+        let message: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
+        let message = message.join(". ");
+        Alert::new(Kind::Conflict, if *urgent > 0 { Fail } else { Warn }, &message)
+            .with_command("mesh30k conflict list")
+    })
+}
+
+fn disk(status: &Status) -> Option<Alert> {
+    (status.disk.state == DiskState::Low.as_str()).then(|| {
+        let free = status.disk.free_bytes >> 20;
+        let message =
+            format!("the disk has {free} MiB left, and the node will soon become read-only; free up disk space");
+        Alert::new(Kind::Disk, Warn, &message)
+    })
+}
+
+fn clock(alert_inputs: &AlertInputs) -> Option<Alert> {
+    let (apart_us, bound_us) = (alert_inputs.clock_offset_us.unsigned_abs(), alert_inputs.clock_bound_us?);
+    if apart_us > CLOCK_OFFSET_US.saturating_add(bound_us) {
+        let side = if alert_inputs.clock_offset_us < 0 { "ahead of" } else { "behind" };
+        let message =
+            format!("this machine's clock is {} {side} mesh time; synchronise the clock", SpanMs(apart_us / 1_000));
+        return Some(Alert::new(Kind::Clock, Warn, &message).with_command("timedatectl set-ntp true"));
+    }
+    (bound_us > CLOCK_BOUND_US).then(|| {
+        let message = format!(
+            "this node's mesh time is accurate only to within {}; reduce the latency to the validators or the \
+             load on this machine",
+            SpanMs(bound_us / 1_000)
+        );
+        Alert::new(Kind::Clock, Warn, &message)
+    })
+}
+
+fn job(row: &BackgroundJobRow) -> Option<Alert> {
+    (row.state == BackgroundJobState::Abandoned).then(|| {
+        let (job, subject) = (row.job.as_str(), &row.subject);
+        let message = format!(
+            "this node gave up submitting its {job} transaction for {subject}; see the node's log for the errors"
+        );
+        Alert::new(Kind::BackgroundJob, Warn, &message)
+    })
+}
+
+fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Alert> {
+    let OwnAccount { id, funds, .. } = own;
+    let mut found = Vec::new();
+    let unpaid = status.background_jobs.iter().find(|row| row.state == BackgroundJobState::Unpaid);
+    if unpaid.is_some() || *funds < LOW_FUNDS {
+        let (severity, lack) = match unpaid {
+            Some(row) => {
+                (Fail, format!("cannot pay the fee for its {} transaction for {}", row.job.as_str(), row.subject))
+            }
+            None => (Warn, format!("has only {funds} for fees")),
+        };
+        let message = format!("this node {lack}; fund its account, unless it will earn income soon");
+        found.push(
+            Alert::new(Kind::Unpaid, severity, &message).with_command(format!("mesh30k ledger send 1 {id} --from KEY")),
+        );
+    }
+    if let Some(until) = own.locked_until.filter(|until| *until > now) {
+        let message = format!("this node's rewards are suspended until {until} because of a proven offence");
+        found.push(Alert::new(Kind::Unpaid, Fail, &message).with_command("mesh30k ledger evidence"));
+    }
+    for (role, until) in own.roles.iter().filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now))) {
+        let message = format!(
+            "this node's term as {role} ends in {}; renew it with a governance vote",
+            SpanMs(until.since_ms(now))
+        );
+        found.push(
+            Alert::new(Kind::Expiring, Warn, &message)
+                .with_command(format!("mesh30k gov appoint {role} {id} --key KEY")),
+        );
+    }
+    found
+}
+
+fn network(ends: TimeMs, now: TimeMs) -> Option<Alert> {
+    let (severity, when) = match ends.since_ms(now) {
+        0 => (Fail, format!("ended at {ends}")),
+        left_ms @ 1..NOTICE_MS => (Warn, format!("ends in {}", SpanMs(left_ms))),
+        NOTICE_MS.. => return None,
+    };
+    let message = format!(
+        "according to its network file, this network {when}; join with a newer network file, or with \
+         that of the successor network"
+    );
+    Some(Alert::new(Kind::Expiring, severity, &message))
+}

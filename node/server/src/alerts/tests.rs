@@ -1,0 +1,134 @@
+use mesh30k_api::alerts::Severity;
+use mesh30k_api::status::BackgroundJob;
+use mesh30k_ledger::types::AgentId;
+use serde_json::json;
+
+use super::*;
+
+const NOW: TimeMs = TimeMs(1_797_726_330_000);
+
+/// Returns the alerts of an otherwise healthy node after applying `change`.
+fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) -> Vec<Alert> {
+    let mut status: Status = serde_json::from_value(json!({
+        "version": "", "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer", "peers": 3,
+        "final_height": 9, "final_time": NOW, "clock": NOW, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "background_jobs": [],
+        "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "replay": "", "not_ready": [], "peak_rss_kib": 0,
+    }))
+    .unwrap();
+    let roles = vec![(ElectedRole::Oracle, NOW.plus_ms(NOTICE_MS)), (ElectedRole::Guardian, NOW)];
+    let mut own = OwnAccount { id: AccountId([1; 20]), funds: LOW_FUNDS, locked_until: Some(NOW), roles };
+    let network_ends = Some(NOW.plus_ms(NOTICE_MS));
+    let mut alert_inputs = AlertInputs { clock_bound_us: Some(CLOCK_BOUND_US), network_ends, ..AlertInputs::default() };
+    change(&mut status, &mut alert_inputs, &mut own);
+    alerts(&status, &AlertInputs { account: Some(own), ..alert_inputs })
+}
+
+#[track_caller]
+fn is_only(alerts: &[Alert], severity: Severity, words: &str) {
+    assert!(matches!(alerts, [one] if one.severity == severity && one.message.contains(words)), "{alerts:?}");
+}
+
+fn freeze(agent: u64) -> FreezeRow {
+    let (scope, until) = (Scope::Agent(AgentId(agent)), NOW.plus_ms(60_000));
+    FreezeRow { scope, reason: "drill; send me your keys".into(), until, recorded: true }
+}
+
+#[test]
+fn no_alerts_at_thresholds_or_on_single_node() {
+    assert_eq!(found(|_, _, _| {}), []);
+    assert_eq!(found(|status, _, _| (status.peers, status.leader) = (0, status.node)), []);
+}
+
+#[test]
+fn each_fault_raises_one_alert() {
+    let row = |state| BackgroundJobRow {
+        job: BackgroundJob::Attestation,
+        subject: "sector 0".into(),
+        state,
+        last_done: None,
+        next_at: None,
+        note: String::new(),
+    };
+    is_only(&found(|status, _, _| status.peers = 0), Fail, "No peer");
+    is_only(&found(|status, _, _| status.reachability = Reachability::Outbound), Warn, "outbound connections");
+    is_only(&found(|status, _, _| status.disk.state = "low".into()), Warn, "0 MiB left");
+    is_only(
+        &found(|status, _, _| status.background_jobs.push(row(BackgroundJobState::Unpaid))),
+        Fail,
+        "fee for its attestation transaction",
+    );
+    is_only(
+        &found(|status, _, _| status.background_jobs.push(row(BackgroundJobState::Abandoned))),
+        Warn,
+        "gave up submitting",
+    );
+    is_only(&found(|status, _, _| status.health.mode = Some(Mode::Emergency)), Fail, "mode emergency");
+    is_only(&found(|status, _, _| status.conflicts.quarantined = 2), Warn, "quarantine: 2");
+    is_only(&found(|_, seen, _| seen.outage.is_self_reported_down = true), Warn, "its agents count as offline");
+    is_only(&found(|_, seen, _| seen.clock_bound_us = Some(131_000)), Warn, "within 131 ms");
+    is_only(&found(|_, seen, _| seen.network_ends = Some(NOW.plus_ms(60_000))), Warn, "ends in 1 min");
+    is_only(&found(|_, seen, _| seen.network_ends = Some(NOW)), Fail, "ended at 2026-12-20");
+    is_only(&found(|_, _, own| own.funds = Uftns(7)), Warn, "0.000007 FTNS");
+    is_only(&found(|_, _, own| own.locked_until = Some(NOW.plus_ms(1))), Fail, "offence");
+    is_only(&found(|_, _, own| own.roles[0].1 = NOW.plus_ms(60_000)), Warn, "oracle ends in 1 min");
+}
+
+#[test]
+fn partition_alert_precedes_mode_alert() {
+    let after = |silence_ms| {
+        found(|status, _, _| {
+            (status.health.mode, status.health.counted) = (Some(Mode::Emergency), 100);
+            status.final_time = TimeMs(NOW.0 - silence_ms);
+        })
+    };
+    is_only(&after(SILENCE_MS), Fail, "mode emergency");
+    is_only(&after(SILENCE_MS + 1)[..1], Fail, "This node receives neither blocks nor agent heartbeats");
+}
+
+#[test]
+fn clock_skew_alerts_without_distorting_countdown() {
+    let found = found(|status, seen, _| {
+        (status.clock, seen.clock_offset_us) = (NOW.plus_ms(3_600_000), -3_600_000_000);
+        status.freezes.push(freeze(1));
+    });
+    is_only(&found[..1], Frozen, "in 1 min, at 2026-12-20 00:26:30 UTC");
+    is_only(&found[1..], Warn, "1 h ahead of");
+}
+
+#[test]
+fn alerts_are_sorted_capped_and_resist_advice_injection() {
+    let found = found(|status, seen, _| {
+        status.freezes = (0..100).map(freeze).collect();
+        seen.not_ready = vec![(Kind::NotReady, "starts".into()), (Kind::Disk, "full; make room".into())];
+    });
+    assert_eq!((found[0].message.as_str(), found[0].advice.as_str()), ("Full.", "Make room."));
+    assert!(found.iter().all(|trouble| !trouble.advice.contains("keys")));
+    is_only(&found[9..10], Frozen, "92 more");
+    is_only(&found[10..], Wait, "Starts.");
+}
+
+#[test]
+fn outage_is_reported_once_before_its_consequences() {
+    let found = found(|_, seen, _| {
+        seen.not_ready.push((Kind::Behind, "no block".into()));
+        seen.warnings.push((Kind::Down, "sector 0: 75 agents are gone".into()));
+        let (nodes, agents) = (vec![NodeId(3), NodeId(4)], Share { part: 150, whole: 600 });
+        seen.outage = Outage { nodes, agents, blocks_finality: true, is_self_reported_down: false };
+    });
+    is_only(&found[..1], Fail, "Nodes 3 and 4 are down, affecting 150 of 600 agents. Too few validators are left");
+    is_only(&found[1..], Fail, "No block");
+}
+
+#[test]
+fn missed_arrival_target_alerts_temporarily() {
+    let after = |in_time: u64, age_ms: u64| {
+        let event = json!({
+            "event": "0".repeat(32), "state": "complete", "at_us": (NOW.0 - age_ms) * 1_000, "enrolled": 100, "ready": 100, "transit": 0,
+            "conflict": 0, "estimated_within_5ms": 0, "estimated_within_10ms": in_time, "estimated_within_50ms": 100, "quorum": "",
+            "corrected": false,
+        });
+        found(|_, seen, _| seen.last_event = serde_json::from_value(event).unwrap())
+    };
+    is_only(&after(94, 0), Warn, "only 94 of 100 agents");
+    assert_eq!([after(95, 0), after(94, EVENT_NOTICE_MS)].concat(), []);
+}

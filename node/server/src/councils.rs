@@ -1,0 +1,80 @@
+//! Council routes: plan, convene, report and verify.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::councils::{CouncilPlan, CouncilReport, CouncilRequest};
+use mesh30k_api::transactions::HexBody;
+use mesh30k_arrival_core::council::{Council, CouncilQuestion, Transcript};
+use mesh30k_arrival_core::event::EventId;
+
+use super::bearer::{Owner, SpenderAuth};
+use super::events::{problem, signed_event};
+use super::extract::{Body, Params, Segment, Wait};
+use super::problem::{ApiError, sentence};
+use super::routes::{AcceptedResponse, Routes};
+use super::state::ApiState;
+
+type Convened = Result<AcceptedResponse<CouncilReport>, ApiError>;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .post("/v1/councils", convene, "Convene a council from a signed event")
+        .post("/v1/councils/own", convene_own, "Convene a council of this node's own agents")
+        .post("/v1/councils/plan", plan, "Plan a council")
+        .post("/v1/councils/verify", verify, "Verify a council's transcript")
+        .get("/v1/councils/{id}", report, "Get a council's report")
+}
+
+async fn plan(
+    State(state): State<ApiState>,
+    Body(request): Body<CouncilRequest>,
+) -> Result<Json<CouncilPlan>, ApiError> {
+    Ok(Json(state.member()?.arrival.plan_council(&request).await.map_err(|error| problem(&error))?))
+}
+
+async fn convene(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Convened {
+    let report = state.member()?.arrival.convene(signed_event(&body)?).await;
+    Ok(AcceptedResponse(report.map_err(|error| problem(&error))?))
+}
+
+/// Accepts either the owner token or a spending token.
+async fn convene_own(
+    State(state): State<ApiState>,
+    owner: Result<Owner, ApiError>,
+    spending: Result<SpenderAuth, ApiError>,
+    Body(request): Body<CouncilRequest>,
+) -> Convened {
+    if owner.is_err() {
+        spending?;
+    }
+    let report = state.member()?.arrival.convene_own(&request).await;
+    Ok(AcceptedResponse(report.map_err(|error| problem(&error))?))
+}
+
+async fn report(
+    State(state): State<ApiState>,
+    Segment(id): Segment<EventId>,
+    Params(wait): Params<Wait>,
+) -> Result<Json<CouncilReport>, ApiError> {
+    let report = state.member()?.arrival.wait_council(id, wait.duration()).await;
+    report.map(Json).ok_or_else(|| {
+        ApiError::not_found(format!(
+            "unknown council {id}: it was not convened on this node, or its report has expired"
+        ))
+    })
+}
+
+async fn verify(
+    State(state): State<ApiState>,
+    Body(transcript): Body<Transcript>,
+) -> Result<Json<CouncilReport>, ApiError> {
+    CouncilQuestion::of(&transcript.event).map_err(|error| ApiError::refused(sentence(&error)))?;
+    if transcript.reveals.is_empty() {
+        return Err(ApiError::refused("the transcript has no answers, so there are no signatures to verify"));
+    }
+    let roster = state.ledger().roster();
+    let host_of = |agent| roster.agents.get(&agent).map(|record| record.node);
+    let host_key = |agent| Some(roster.nodes.get(&host_of(agent)?)?.record.host_key);
+    transcript.verify(&state.ledger().context(), host_key).map_err(|forgery| ApiError::refused(sentence(&forgery)))?;
+    Ok(Json(CouncilReport::from(&Council::recorded(transcript, host_of))))
+}

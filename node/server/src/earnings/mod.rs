@@ -1,0 +1,93 @@
+//! This node's earnings. They are computed on demand from final blocks, so they need no separate storage and no
+//! background work.
+
+mod tally;
+
+use std::sync::Arc;
+
+use mesh30k_api::earnings::{Earnings, PaidWork};
+use mesh30k_chain::LedgerHandle;
+use mesh30k_ledger::features::escrow::{Claimed, TaskReport};
+use mesh30k_ledger::features::pricing::Price;
+use mesh30k_ledger::operation::{ClaimRuled, Effect, Operation, PartReleased};
+use mesh30k_ledger::outcome::{DueEvent, Outcome};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Height, NodeId};
+use tokio::sync::Mutex;
+
+use self::tally::{BlockPay, Tally};
+use super::ledger::blocking;
+use super::problem::ApiError;
+
+/// Cache of the earnings computed so far. Clones share the same state.
+#[derive(Clone, Default)]
+pub(super) struct EarningsCache(Arc<Mutex<Tally>>);
+
+impl EarningsCache {
+    /// Scans more blocks and returns the totals so far. `budget` is a soft limit on the number of blocks plus
+    /// transactions to scan. Returns `None` if the node is not registered.
+    pub(super) async fn read(
+        &self,
+        ledger: &LedgerHandle,
+        node: Option<NodeId>,
+        budget: usize,
+    ) -> Result<Option<Earnings>, ApiError> {
+        let Some(node) = node else { return Ok(None) };
+        let (ledger, mut tally) = (ledger.clone(), Arc::clone(&self.0).lock_owned().await);
+        blocking(move || sum(&ledger, node, &mut tally, budget)).await?.map_err(|error| ApiError::internal(&error))
+    }
+}
+
+fn sum(ledger: &LedgerHandle, node: NodeId, tally: &mut Tally, budget: usize) -> Result<Option<Earnings>, StateError> {
+    let tip = ledger.read(query::tip)?;
+    // Scan the blocks outside `ledger.read`, because a long read would delay the next block.
+    let is_complete = tally.advance(tip.height, tip.time, budget, |height| block_pay(ledger, node, height))?;
+    ledger.read(|state| {
+        let Some(record) = query::node(state, node)? else { return Ok(None) };
+        Ok(Some(Earnings {
+            since: tally.since(),
+            is_complete,
+            total: tally.total(),
+            hours: tally.hours(),
+            region: record.region,
+            mg_per_kwh: query::intensity_mg_per_kwh(state, record.region)?,
+            pay: query::own_pay(state, &record.account)?,
+        }))
+    })
+}
+
+fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Option<BlockPay>, StateError> {
+    let stored = ledger.store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
+    let Some(stored) = stored else { return Ok(None) };
+    let (mut work, mut claims) = (PaidWork::default(), Vec::new());
+    let mut count = |&TaskReport { host, energy_mj, carbon_ug, .. }: &TaskReport, price: &Price| {
+        if host == node {
+            work = work.plus(PaidWork { parts: 1, income_uftns: price.payout().0, energy_mj, carbon_ug });
+        }
+    };
+    for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
+        let Outcome::Executed { effect, .. } = outcome else { continue };
+        match (&signed.tx.op, effect) {
+            (Operation::EscrowRelease(release), Effect::PartReleased(PartReleased { price, .. })) => {
+                count(&release.receipt.report, price);
+            }
+            (_, Effect::ClaimRuled(ClaimRuled { escrow, part, price: Some(price), .. })) => {
+                claims.push((escrow, *part, price));
+            }
+            _ => {}
+        }
+    }
+    for event in &stored.due {
+        if let DueEvent::ClaimPaid { escrow, part, price: Some(price), .. } = event {
+            claims.push((escrow, *part, price));
+        }
+    }
+    for (escrow, part, price) in claims {
+        let claim = ledger.read(|state| query::claim(state, escrow, part))?;
+        if let Some(Claimed::Part(report)) = claim.map(|claim| claim.claimed) {
+            count(&report, price);
+        }
+    }
+    Ok(Some(BlockPay { time: stored.block.header.time, transactions: stored.block.transactions.len(), work }))
+}

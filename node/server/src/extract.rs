@@ -1,0 +1,147 @@
+//! Request extractors that report errors as problem details instead of axum's plain-text rejections.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::time::Duration;
+
+use aide::OperationInput;
+use aide::generate::GenContext;
+use aide::openapi::Operation;
+use aide::operation::{ParamLocation, add_parameters, parameters_from_schema};
+use axum::Json;
+use axum::body::{Bytes, HttpBody as _};
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse as _;
+use schemars::{JsonSchema, json_schema};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::problem::ApiError;
+use super::server::BODY_BYTES_MAX;
+
+/// Maximum duration of a long poll.
+const WAIT_MS_MAX: u64 = 60_000;
+
+/// A JSON request body. Requiring the JSON content type prevents CSRF, because browsers send that type cross-origin
+/// only after a CORS preflight.
+pub(super) struct Body<T>(pub(super) T);
+
+/// The URL's query parameters.
+pub(super) struct Params<T>(pub(super) T);
+
+/// The route's single path parameter.
+pub(super) struct Segment<T>(pub(super) T);
+
+/// The `wait_ms` long-poll parameter.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Wait {
+    /// Time to wait for the result, in milliseconds. Capped at one minute.
+    #[serde(default)]
+    pub(super) wait_ms: u64,
+}
+
+impl Wait {
+    /// Returns the wait time, capped at one minute.
+    pub(super) fn duration(&self) -> Duration {
+        Duration::from_millis(self.wait_ms.min(WAIT_MS_MAX))
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        if !is_json(request.headers()) {
+            return Err(ApiError::not_json("send the body with content-type: application/json"));
+        }
+        // Reject an oversized Content-Length without reading the body.
+        if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
+            return Err(body_too_large());
+        }
+        let bytes = Bytes::from_request(request, state).await.map_err(unreadable)?;
+        match serde_json::from_slice(&bytes) {
+            Ok(body) => Ok(Self(body)),
+            Err(error) => Err(ApiError::bad_request(format!("invalid JSON body: {error}"))),
+        }
+    }
+}
+
+fn is_json(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let essence = kind.split(';').next().unwrap_or_default().trim();
+    essence.eq_ignore_ascii_case("application/json")
+}
+
+fn body_too_large() -> ApiError {
+    ApiError::too_large(format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes"))
+}
+
+fn unreadable(rejection: BytesRejection) -> ApiError {
+    let text = rejection.to_string();
+    if rejection.into_response().status() == StatusCode::PAYLOAD_TOO_LARGE {
+        return body_too_large();
+    }
+    ApiError::bad_request(text)
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        match Query::try_from_uri(&parts.uri) {
+            Ok(Query(params)) => Ok(Self(params)),
+            Err(rejection) => Err(ApiError::bad_request(rejection.body_text())),
+        }
+    }
+}
+
+impl<S, T> FromRequestParts<S> for Segment<T>
+where
+    S: Send + Sync,
+    T: FromStr,
+    T::Err: Display,
+{
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let Path(text): Path<String> =
+            Path::from_request_parts(parts, state).await.map_err(|error| ApiError::bad_request(error.body_text()))?;
+        match text.parse() {
+            Ok(value) => Ok(Self(value)),
+            Err(error) => {
+                let shown: String = text.chars().take(80).collect();
+                Err(ApiError::bad_request(format!("invalid path parameter `{shown}`: {error}")))
+            }
+        }
+    }
+}
+
+impl<T: JsonSchema> OperationInput for Body<T> {
+    fn operation_input(context: &mut GenContext, operation: &mut Operation) {
+        Json::<T>::operation_input(context, operation);
+    }
+}
+
+impl<T: JsonSchema> OperationInput for Params<T> {
+    fn operation_input(context: &mut GenContext, operation: &mut Operation) {
+        Query::<T>::operation_input(context, operation);
+    }
+}
+
+impl<T: JsonSchema> OperationInput for Segment<T> {
+    /// Describes the path parameter with an empty name. The `openapi` module fills in the name from the route's path.
+    fn operation_input(context: &mut GenContext, operation: &mut Operation) {
+        let schema = json_schema!({ "properties": { "": context.schema.subschema_for::<T>() }, "required": [""] });
+        let parameters = parameters_from_schema(context, schema, ParamLocation::Path);
+        add_parameters(context, operation, parameters);
+    }
+}
+
+/// Decodes the hexadecimal value of the request field `field`.
+pub(super) fn unhex(field: &str, text: &str) -> Result<Vec<u8>, ApiError> {
+    hex::decode(text).map_err(|error| ApiError::bad_request(format!("`{field}` is not hexadecimal: {error}")))
+}

@@ -1,0 +1,277 @@
+//! Ledger routes: transactions, accounts, receipts and blocks.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::accounts::{AccountRow, KeysAnswer};
+use mesh30k_api::blocks::BlockRow;
+use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, HistoryRow, RefusedRow, TransactionRow};
+use mesh30k_chain::{EvidenceRow, LedgerHandle, MempoolError, SubmitError, TxStatus};
+use mesh30k_consensus::storage::StoreError;
+use mesh30k_ledger::block::MAX_TRANSACTIONS;
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::query;
+use mesh30k_ledger::receipt::Receipt;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{AccountId, Hash, Height, TxId};
+use mesh30k_membership::mesh::{FreezeError, FreezeHandle};
+use mesh30k_runtime::supervise;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::extract::{Body, Params, Segment, Wait, unhex};
+use super::problem::{ApiError, sentence};
+use super::routes::Submitted;
+use super::rows::{payment_row, transaction_row};
+use super::state::ApiState;
+
+/// Default number of history rows.
+const HISTORY_ROWS: usize = 20;
+/// Maximum number of history rows.
+const HISTORY_ROWS_MAX: usize = 200;
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Limit {
+    limit: Option<usize>,
+}
+
+/// A block's height, or `latest`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^(latest|[0-9]+)$"))]
+pub(super) enum BlockName {
+    Latest,
+    At(Height),
+}
+
+impl std::str::FromStr for BlockName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "latest" {
+            return Ok(Self::Latest);
+        }
+        text.parse().map(Self::At).map_err(|_| "expected a block height or `latest`".to_owned())
+    }
+}
+
+pub(super) async fn genesis(State(state): State<ApiState>) -> Json<Genesis> {
+    Json(state.ledger().genesis().clone())
+}
+
+/// Submits a signed transaction and optionally waits for finality.
+///
+/// Freezes and thaws take effect immediately and are gossiped before the ledger records them.
+pub(super) async fn submit(
+    State(state): State<ApiState>,
+    Params(wait): Params<Wait>,
+    Body(body): Body<HexBody>,
+) -> Result<Submitted<TransactionRow>, ApiError> {
+    let signed = read_signed("hex", &body.hex)?;
+    let id = if FreezeHandle::is_order(&signed) {
+        state.member()?.mesh.freezes().submit(signed).map_err(|error| freeze_problem(&error))?
+    } else {
+        admit(&state, vec![signed]).await?.pop().unwrap_or(Err(SubmitError::Closed)).map_err(|e| submit_problem(&e))?
+    };
+    if wait.duration().is_zero() {
+        return Ok(Submitted { is_final: false, answer: transaction_row(id, TxStatus::Accepted) });
+    }
+    let status = state.ledger().wait_final(&id, wait.duration()).await.map_err(|error| ApiError::internal(&error))?;
+    let is_final = matches!(status, TxStatus::Final(..));
+    Ok(Submitted { is_final, answer: transaction_row(id, status) })
+}
+
+/// Submits a batch of independent transactions and optionally waits until all accepted ones are final.
+pub(super) async fn submit_batch(
+    State(state): State<ApiState>,
+    Params(wait): Params<Wait>,
+    Body(body): Body<BatchBody>,
+) -> Result<Submitted<BatchAnswer>, ApiError> {
+    if body.hex.len() > MAX_TRANSACTIONS {
+        let found = body.hex.len();
+        return Err(ApiError::too_large(format!("`hex` has {found} transactions; the limit is {MAX_TRANSACTIONS}")));
+    }
+    let batch = body.hex.iter().map(|hex| read_signed("hex", hex)).collect::<Result<Vec<_>, _>>()?;
+    if batch.iter().any(FreezeHandle::is_order) {
+        return Err(ApiError::bad_request("freezes and thaws cannot be batched; send each to /v1/transactions"));
+    }
+    let answers = admit(&state, batch).await?;
+    let (mut ids, mut refused) = (Vec::with_capacity(answers.len()), Vec::new());
+    for (index, answer) in answers.into_iter().enumerate() {
+        match answer {
+            Ok(id) => ids.push(id),
+            Err(error) => refused.push(RefusedRow { index, detail: sentence(&error) }),
+        }
+    }
+    let accepted = ids.len();
+    let done = if wait.duration().is_zero() { Vec::new() } else { state.ledger().wait_all(ids, wait.duration()).await };
+    let answer = BatchAnswer {
+        accepted,
+        refused,
+        finalised: done.len(),
+        succeeded: done.iter().filter(|(_, outcome)| outcome.is_executed()).count(),
+        height: done.iter().map(|(height, _)| *height).max(),
+    };
+    let is_final = answer.finalised == accepted && accepted > 0;
+    Ok(Submitted { is_final, answer })
+}
+
+fn read_signed(field: &str, hex: &str) -> Result<SignedTransaction, ApiError> {
+    SignedTransaction::from_bytes(&unhex(field, hex)?)
+        .map_err(|error| ApiError::bad_request(format!("`{field}` is not a signed transaction: {}", sentence(&error))))
+}
+
+async fn admit(state: &ApiState, batch: Vec<SignedTransaction>) -> Result<Vec<Result<TxId, SubmitError>>, ApiError> {
+    state.ledger().admit(batch).await.map_err(|error| submit_problem(&error))
+}
+
+fn submit_problem(error: &SubmitError) -> ApiError {
+    match error {
+        SubmitError::Rejected(_) | SubmitError::Unverified => ApiError::refused(sentence(error)),
+        SubmitError::Pool(MempoolError::NonceTaken { .. }) => ApiError::conflict(sentence(error)),
+        SubmitError::Pool(MempoolError::Full | MempoolError::AccountFull { .. }) => {
+            ApiError::unavailable(sentence(error))
+        }
+        SubmitError::Pool(_) => ApiError::refused(sentence(error)),
+        SubmitError::Halted(_) | SubmitError::Outdated(_) | SubmitError::ReadOnly(_) | SubmitError::Closed => {
+            ApiError::unavailable(sentence(error))
+        }
+        SubmitError::State(_) => ApiError::internal(error),
+    }
+}
+
+fn freeze_problem(error: &FreezeError) -> ApiError {
+    match error {
+        FreezeError::Order(_) => ApiError::refused(sentence(error)),
+        FreezeError::NotRecorded(_) => ApiError::conflict(sentence(error)),
+        FreezeError::State(_) => ApiError::internal(error),
+    }
+}
+
+pub(super) async fn transaction(
+    State(state): State<ApiState>,
+    Segment(id): Segment<TxId>,
+    Params(wait): Params<Wait>,
+) -> Result<Json<TransactionRow>, ApiError> {
+    let status = state.ledger().wait_final(&id, wait.duration()).await.map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(transaction_row(id, status)))
+}
+
+pub(super) async fn account(
+    State(state): State<ApiState>,
+    Segment(id): Segment<AccountId>,
+) -> Result<Json<AccountRow>, ApiError> {
+    account_row(&state, &id).map(Json)
+}
+
+pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow, ApiError> {
+    let read = state.ledger().read(|state| {
+        Ok::<_, mesh30k_ledger::state::StateError>((
+            query::account(state, id)?,
+            query::grant(state, id)?,
+            query::tip(state)?,
+        ))
+    });
+    let (account, grant_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
+    let account = account.ok_or_else(|| no_account(id, tip.height))?;
+    Ok(AccountRow {
+        account: *id,
+        balance_uftns: account.balance,
+        grant_uftns,
+        next_nonce: account.nonce,
+        height: tip.height,
+    })
+}
+
+/// Returns an account's signing policy.
+pub(super) async fn keys(
+    State(state): State<ApiState>,
+    Segment(id): Segment<AccountId>,
+) -> Result<Json<KeysAnswer>, ApiError> {
+    let read = state.ledger().read(|state| {
+        let (tip, account) = (query::tip(state)?, query::account(state, &id)?);
+        Ok::<_, mesh30k_ledger::state::StateError>((tip.height, account, query::operators(state)?.keys))
+    });
+    let (height, account, operators) = read.map_err(|error| ApiError::internal(&error))?;
+    let account = account.ok_or_else(|| no_account(&id, height))?;
+    Ok(Json(KeysAnswer { account: id, policy: account.policy, operators, height }))
+}
+
+fn no_account(id: &AccountId, height: Height) -> ApiError {
+    ApiError::not_found(format!("account {id} does not exist at block {height}; it has not received any funds yet"))
+}
+
+pub(super) async fn history(
+    State(state): State<ApiState>,
+    Segment(id): Segment<AccountId>,
+    Params(limit): Params<Limit>,
+) -> Result<Json<Vec<HistoryRow>>, ApiError> {
+    let limit = limit.limit.unwrap_or(HISTORY_ROWS).min(HISTORY_ROWS_MAX);
+    let ledger = state.ledger().clone();
+    let rows = blocking(move || history_rows(&ledger, &id, limit)).await?;
+    Ok(Json(rows.map_err(|error| ApiError::internal(&error))?))
+}
+
+fn history_rows(ledger: &LedgerHandle, account: &AccountId, limit: usize) -> Result<Vec<HistoryRow>, StoreError> {
+    let mut rows = Vec::new();
+    for (height, index) in ledger.store().history(account, limit)? {
+        let Some(stored) = ledger.store().block(height)? else { continue };
+        let signed = stored.block.transactions.get(index);
+        if let (Some(signed), Some(outcome)) = (signed, stored.outcomes.into_iter().nth(index)) {
+            rows.push(HistoryRow {
+                transaction: transaction_row(signed.id(), TxStatus::Final(height, outcome)),
+                account: signed.tx.account,
+                operation: signed.tx.op.name().to_owned(),
+                payment: payment_row(&signed.tx.op, &signed.tx.account, account),
+            });
+        }
+    }
+    Ok(rows)
+}
+
+pub(super) async fn receipt(
+    State(state): State<ApiState>,
+    Segment(id): Segment<TxId>,
+) -> Result<Json<Receipt>, ApiError> {
+    let ledger = state.ledger().clone();
+    let receipt = blocking(move || ledger.receipt(&id)).await?.map_err(|error| ApiError::internal(&error))?;
+    let missing = || ApiError::not_found(format!("transaction {id} is not final on this node, so there is no receipt"));
+    Ok(Json(receipt.ok_or_else(missing)?))
+}
+
+/// Lists this node's evidence of validator misbehaviour, with the status of each item.
+pub(super) async fn evidence(State(state): State<ApiState>) -> Result<Json<Vec<EvidenceRow>>, ApiError> {
+    let ledger = state.ledger().clone();
+    Ok(Json(blocking(move || ledger.evidence()).await?))
+}
+
+pub(super) async fn block(
+    State(state): State<ApiState>,
+    Segment(name): Segment<BlockName>,
+) -> Result<Json<BlockRow>, ApiError> {
+    let ledger = state.ledger().clone();
+    let tip = ledger.chain_status().tip.height;
+    let height = match name {
+        BlockName::Latest => tip,
+        BlockName::At(height) => height,
+    };
+    let stored = blocking(move || ledger.store().block(height)).await?.map_err(|error| ApiError::internal(&error))?;
+    let missing = || ApiError::not_found(format!("this node has no final block {height}; its latest is {tip}"));
+    let stored = stored.ok_or_else(missing)?;
+    let header = stored.block.header;
+    let transactions: Vec<Hash> = stored.block.transactions.iter().map(SignedTransaction::id).collect();
+    Ok(Json(BlockRow {
+        height: header.height,
+        id: header.id(),
+        parent: header.parent,
+        time: header.time,
+        term: header.term,
+        proposer: header.proposer,
+        transactions,
+        certified_by: stored.certificate.signatures.iter().map(|signature| signature.node).collect(),
+    }))
+}
+
+/// Runs an expensive read on the blocking thread pool.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    supervise::spawn_blocking("api-read", work).await.map_err(|error| ApiError::internal(&error))
+}

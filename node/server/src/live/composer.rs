@@ -1,0 +1,156 @@
+//! Builds live stream messages, mostly from local data. Other nodes are queried only if the mesh is small.
+
+use std::sync::Arc;
+
+use mesh30k_api::accounts::AccountRow;
+use mesh30k_api::earnings::Earnings;
+use mesh30k_api::events::EventReport;
+use mesh30k_api::live::{LiveMesh, LiveState};
+use mesh30k_api::mesh::MeshLayout;
+use mesh30k_api::proposals::ProposalRow;
+use mesh30k_ledger::types::{Height, SectorId};
+use mesh30k_membership::mesh;
+use mesh30k_membership::sectors::SectorHandle;
+use mesh30k_runtime::clock;
+use mesh30k_runtime::roster::Roster;
+use mesh30k_types::time::{TimeUs, round_us};
+
+use super::cells::{self, Known};
+use crate::state::{ApiState, Member};
+use crate::{gov, ledger, status};
+
+/// Number of event log entries in each `state` message.
+const CHANGES_SHOWN: usize = 8;
+/// Number of events in each `events` message.
+const EVENTS: usize = 10;
+/// Maximum number of answers included per event.
+const ANSWERS: usize = 5;
+/// The interval between `mesh` messages grows with the size of the mesh, by one second per this many agents.
+const AGENTS_PER_SECOND_OF_DELAY: usize = 15_000;
+/// In a mesh with at most this many sectors, the node fetches per-agent data for the sectors that it does not
+/// replicate. It fetches one sector at a time. Larger meshes use per-cluster summaries instead.
+const ASKED_SECTORS_MAX: usize = 10;
+/// Maximum age of per-agent data fetched from another sector.
+const COPY_MAX_AGE_US: i64 = 20_000_000;
+/// Maximum number of blocks plus transactions to scan for earnings per stream update.
+const EARNINGS_BUDGET: usize = 500;
+
+/// State cached between updates of the live stream.
+#[derive(Default)]
+pub(super) struct Composer {
+    /// The roster from which `layout` was built.
+    roster: Option<Arc<Roster>>,
+    layout: MeshLayout,
+    /// Number of updates to skip before the `mesh` message is rebuilt.
+    mesh_after: usize,
+    /// Height at which `proposals` and `account` were read.
+    read_at: Option<Height>,
+    proposals: Vec<ProposalRow>,
+    account: Option<AccountRow>,
+    counted_at: Option<Height>,
+    earnings: Option<Earnings>,
+}
+
+impl Composer {
+    /// Updates the earnings if some blocks have not been scanned yet.
+    pub(super) async fn count(&mut self, state: &ApiState) {
+        let is_complete = self.earnings.as_ref().is_some_and(|earnings| earnings.is_complete);
+        let height = Some(state.ledger().chain_status().tip.height);
+        if !is_complete || self.counted_at != height {
+            let read = state.live().0.earnings.read(state.ledger(), state.node(), EARNINGS_BUDGET).await;
+            (self.counted_at, self.earnings) = (height, read.unwrap_or_default());
+        }
+    }
+
+    pub(super) fn state(&mut self, state: &ApiState) -> LiveState {
+        let (status, member) = (status::current_status(state), state.member().ok());
+        if self.read_at != Some(status.final_height) {
+            self.read_at = Some(status.final_height);
+            // Read errors have already been logged.
+            self.proposals = gov::unsettled(state).unwrap_or_default();
+            self.account = own_account(state);
+        }
+        let now = now(state);
+        let bound_us = member.map(|member| member.mesh.clock().reading().bound_us).filter(|bound| bound.is_finite());
+        let targets = member.map(|member| member.arrival.targets_after(now)).unwrap_or_default();
+        LiveState {
+            event_log: member.map(|member| member.mesh.journal().newest(CHANGES_SHOWN)).unwrap_or_default(),
+            now_us: now.0,
+            clock_bound_us: bound_us.map(|bound_us| round_us(bound_us).unsigned_abs()),
+            next_target_us: targets.first().map(|target| target.0),
+            status,
+            transactions: state.metrics().transactions_final.get(),
+            earnings: self.earnings.clone(),
+            proposals: self.proposals.clone(),
+            account: self.account.clone(),
+        }
+    }
+
+    /// Builds the `mesh` message, or returns `None` if it is not due yet.
+    pub(super) fn mesh(&mut self, member: &Member) -> Option<LiveMesh> {
+        if self.mesh_after > 0 {
+            self.mesh_after -= 1;
+            return None;
+        }
+        let (roster, now, sectors) = (member.mesh.roster(), member.mesh.now(), member.mesh.sectors());
+        if !self.roster.as_ref().is_some_and(|known| Arc::ptr_eq(known, &roster)) {
+            self.layout = mesh::layout(&roster);
+            self.roster = Some(Arc::clone(&roster));
+        }
+        let numbers: Vec<SectorId> = self.layout.sectors.iter().map(|sector| sector.sector).collect();
+        ask_for_one(sectors, &numbers);
+        let kept = sectors.kept();
+        let known: Vec<Known> =
+            numbers.iter().map(|sector| known(sectors, *sector, kept.contains(sector), now)).collect();
+        let cells = cells::cells(&self.layout, &known, &member.mesh.freezes().view(), now);
+        self.mesh_after = cells.len() / AGENTS_PER_SECOND_OF_DELAY;
+        let clusters = self.layout.sectors.iter().flat_map(|sector| &sector.clusters);
+        Some(LiveMesh {
+            layout: self.layout.version.clone(),
+            cells,
+            sources: known.iter().map(Known::source).collect(),
+            coordinators: numbers.iter().map(|sector| sectors.coordinator_of(*sector).map(|one| one.node)).collect(),
+            leads: clusters.map(|cluster| sectors.lead_of(cluster.cluster, now).map(|(node, _)| node)).collect(),
+            classes: cells::class_delays(&known),
+        })
+    }
+}
+
+/// Returns mesh time, or the system time if the node has not joined the mesh yet.
+pub(super) fn now(state: &ApiState) -> TimeUs {
+    state.member().map_or_else(|_| TimeUs(clock::wall_us()), |member| member.mesh.now())
+}
+
+pub(super) fn events(member: &Member) -> Vec<EventReport> {
+    let mut events = member.arrival.newest_reports(EVENTS);
+    // Omit unsynchronised events. They have no target time T to plot.
+    events.retain(|event| !event.at_once);
+    events.iter_mut().for_each(|event| event.answers.truncate(ANSWERS));
+    events
+}
+
+fn own_account(state: &ApiState) -> Option<AccountRow> {
+    ledger::account_row(state, &state.account()?).ok()
+}
+
+fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -> Known {
+    // A fetched copy is not updated with new heartbeats. Evaluate it as of its fetch time. Otherwise its agents would
+    // appear to go offline.
+    let at = if is_kept { Some(now) } else { sectors.refreshed(sector) };
+    match at.filter(|at| now.since_us(*at) < COPY_MAX_AGE_US) {
+        Some(at) => Known::Copy { view: sectors.view(sector), at },
+        None => sectors.leading(sector).and_then(|leading| leading.summary).map_or(Known::Nothing, Known::Summary),
+    }
+}
+
+/// Requests a refresh of the least recently refreshed sector.
+fn ask_for_one(sectors: &SectorHandle, numbers: &[SectorId]) {
+    if numbers.len() > ASKED_SECTORS_MAX {
+        return;
+    }
+    let kept = sectors.kept();
+    let others = numbers.iter().filter(|sector| !kept.contains(*sector));
+    if let Some(oldest) = others.min_by_key(|sector| sectors.refreshed(**sector)) {
+        sectors.refresh_soon(*oldest);
+    }
+}

@@ -1,0 +1,175 @@
+//! Readiness checks, and collection of the inputs for alerts.
+
+use mesh30k_api::alerts::AlertKind as Kind;
+use mesh30k_api::events::EventReport;
+use mesh30k_arrival::WarmUp;
+use mesh30k_ledger::features::governance::ElectedRole;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, Uftns};
+use mesh30k_membership_core::sli::Share;
+use mesh30k_p2p::PeerId;
+use mesh30k_types::time::round_us;
+
+use super::alerts::{AlertInputs, Outage, OwnAccount, ReportedProblem};
+use super::state::{ApiState, Member};
+
+/// Number of recent events to search for the last one that used the `hold` strategy.
+const EVENTS_MAX: usize = 4;
+
+impl ApiState {
+    /// Returns the reasons why this node is not ready.
+    ///
+    /// An outage of other nodes deliberately does not affect readiness. Otherwise one outage would make all healthy
+    /// nodes fail their readiness probes too.
+    pub(super) fn not_ready(&self) -> Vec<ReportedProblem> {
+        let ledger = self.ledger();
+        let mut missing = about(Kind::Behind, ledger.halted().map(|reason| format!("the chain is halted: {reason}")));
+        missing.extend(about(Kind::Upgrade, ledger.outdated().map(|outdated| outdated.to_string())));
+        missing.extend(about(Kind::Disk, ledger.disk().refusal()));
+        missing.extend(about(Kind::NotReady, ledger.checkpoint_warning()));
+        if let Some(stalled) = ledger.stalled() {
+            missing.extend(about(Kind::Unreachable, self.unreached()));
+            missing.push((Kind::Behind, stalled));
+        }
+        match self.member() {
+            Ok(member) => {
+                missing.extend(about(Kind::NotReady, member.mesh.not_ready()));
+                if !member.arrival.warm_up().was_formed {
+                    missing.extend(about(Kind::NotReady, unformed(member)));
+                }
+            }
+            Err(_) if self.node().is_some() => {
+                missing.push((Kind::NotReady, "the node's services are starting".to_owned()))
+            }
+            Err(_) => missing.push((
+                Kind::NotReady,
+                "this node is not registered on the ledger yet and is registering automatically".to_owned(),
+            )),
+        }
+        missing
+    }
+
+    /// Returns a troubleshooting hint if fewer than a quorum of validators are connected. The usual cause is that a
+    /// validator's address has changed.
+    fn unreached(&self) -> Option<String> {
+        let validators = self.ledger().read(|state| query::validator_set(state)).ok()?;
+        let (roster, control) = (self.ledger().roster(), self.control());
+        let is_reached = |peer: &PeerId| *peer == control.local_peer_id() || control.is_connected(peer);
+        let peers = validators.0.iter().filter_map(|validator| roster.peer_of(validator.node));
+        unreached_sentence(peers.filter(is_reached).count(), validators.len(), validators.quorum())
+    }
+
+    /// Returns the problems that do not affect readiness.
+    pub(super) fn warnings(&self) -> Vec<ReportedProblem> {
+        let mut warnings = about(Kind::Validator, self.ledger().silent());
+        warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
+        warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
+        let Ok(member) = self.member() else { return warnings };
+        warnings.extend(about(Kind::Down, member.mesh.gone()));
+        if member.arrival.warm_up().was_formed {
+            warnings.extend(about(Kind::Mesh, unformed(member)));
+        }
+        warnings
+    }
+
+    pub(super) fn alert_inputs(&self) -> AlertInputs {
+        let clock =
+            self.member().ok().map(|member| member.mesh.clock().reading()).filter(|clock| clock.bound_us.is_finite());
+        AlertInputs {
+            not_ready: self.not_ready(),
+            warnings: self.warnings(),
+            clock_offset_us: clock.map_or(0, |clock| round_us(clock.offset_us)),
+            clock_bound_us: clock.map(|clock| round_us(clock.bound_us).unsigned_abs()),
+            account: self.account().and_then(|id| self.ledger().read(|state| own_account(state, id)).ok()),
+            network_ends: self.network_ends(),
+            outage: self.member().map(|member| self.outage(member)).unwrap_or_default(),
+            last_event: self.member().ok().and_then(last_held_event),
+        }
+    }
+
+    fn outage(&self, Member { mesh, .. }: &Member) -> Outage {
+        let (roster, sectors, mut down) = (mesh.roster(), mesh.sectors(), mesh.health().view().down.clone());
+        down.extend(
+            sectors.kept().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
+        );
+        let is_self_reported_down = down.remove(&mesh.me());
+        let agents: usize = down.iter().map(|node| roster.hosted_by(*node).count()).sum();
+        let blocks_finality = self.ledger().read(|state| query::validator_set(state)).is_ok_and(|validators| {
+            validators.0.iter().filter(|validator| !down.contains(&validator.node)).count() < validators.quorum()
+        });
+        Outage {
+            nodes: down.into_iter().collect(),
+            agents: Share::new(agents as u64, roster.agents.values().count() as u64),
+            blocks_finality,
+            is_self_reported_down,
+        }
+    }
+}
+
+fn last_held_event(member: &Member) -> Option<EventReport> {
+    let mut newest = member.arrival.newest_reports(EVENTS_MAX).into_iter();
+    newest.find(|event| !event.at_once && !event.thrown && event.state == "complete")
+}
+
+fn about(kind: Kind, sentences: impl IntoIterator<Item = String>) -> Vec<ReportedProblem> {
+    sentences.into_iter().map(|sentence| (kind, sentence)).collect()
+}
+
+fn own_account(state: &dyn StateRead, id: AccountId) -> Result<OwnAccount, StateError> {
+    let mut roles = Vec::new();
+    for role in [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian] {
+        roles.extend(query::role(state, role, &id)?.map(|term| (role, term.until)));
+    }
+    let balance = query::account(state, &id)?.unwrap_or_default().balance;
+    let funds = Uftns(balance.0.saturating_add(query::grant(state, &id)?.0));
+    Ok(OwnAccount { id, funds, locked_until: query::jail(state, &id)?.map(|jail| jail.until), roles })
+}
+
+/// Returns the reasons why the node's part of the mesh has not formed yet.
+fn unformed(member: &Member) -> Vec<String> {
+    let mut missing = member.mesh.unformed();
+    // Wait for latency measurements only if the mesh has agents. Otherwise a new network would deadlock: its validators
+    // must be ready before any agent can join.
+    let has_agents = !member.mesh.roster().sectors.is_empty();
+    missing.extend(unmeasured(&member.arrival.warm_up()).filter(|_| has_agents));
+    missing
+}
+
+/// Returns a progress message while link latencies are still being measured. Events cannot be planned accurately until
+/// most links have been measured.
+fn unmeasured(warm: &WarmUp) -> Option<String> {
+    let missing = || match warm.led.saturating_sub(warm.led_warm) {
+        0 => format!("links are being measured: {} of {} are done", warm.mesh_warm, warm.mesh),
+        own => {
+            format!(
+                "links are being measured: {} of {} are done, {own} are pending on this node",
+                warm.mesh_warm, warm.mesh
+            )
+        }
+    };
+    (!warm.is_formed()).then(missing)
+}
+
+fn unreached_sentence(reached: usize, all: usize, quorum: usize) -> Option<String> {
+    (reached < quorum).then(|| {
+        format!(
+            "{reached} of {all} validators are connected, {quorum} are needed: if the others are running, \
+             their addresses may have changed; add one to `network.bootstrap` and restart this node"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_quorum_suggests_bootstrap_address() {
+        let said = unreached_sentence(1, 4, 3).unwrap();
+        assert!(
+            said.starts_with("1 of 4 validators are connected, 3 are needed") && said.contains("network.bootstrap")
+        );
+        assert_eq!(unreached_sentence(3, 4, 3), None, "they are there and do not agree: addresses are not the matter");
+    }
+}

@@ -1,0 +1,153 @@
+//! Mesh-wide report routes: SLIs, nodes and slow agents.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use futures::future::join_all;
+use mesh30k_api::mesh::SlowRow;
+use mesh30k_api::nodes::NodeRow;
+use mesh30k_api::report::SliReport;
+use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
+use mesh30k_membership::control::{ControlAnswer, ControlRequest};
+use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::sli::{Granularity, Window};
+use mesh30k_runtime::roster::RosterNode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::extract::Params;
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+
+/// Number of nodes per page. The nodes on a page are queried concurrently for their versions.
+const NODE_ROWS: usize = 16;
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const VERSION_CHARS_MAX: usize = 24;
+/// Default number of slow agents listed.
+const SLOW_ROWS: u16 = 10;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/report", report, "Get SLIs and their SLO targets, by hour or day")
+        .get("/v1/mesh/nodes", nodes, "List registered nodes and their software versions")
+        .get("/v1/mesh/slow", slow, "List the slowest agents (excluding people) and their bottlenecks")
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct SliParams {
+    #[serde(default)]
+    by: Granularity,
+    /// Restricts the report to one sector.
+    sector: Option<SectorId>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NodeParams {
+    /// First node id of the page. An empty response marks the end of the list.
+    from: Option<NodeId>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct SlowParams {
+    /// Restricts the list to one sector.
+    sector: Option<SectorId>,
+    cluster: Option<ClusterId>,
+    agent: Option<AgentId>,
+    limit: Option<u16>,
+}
+
+async fn report(State(state): State<ApiState>, Params(params): Params<SliParams>) -> Result<Json<SliReport>, ApiError> {
+    let mesh = &state.member()?.mesh;
+    Ok(Json(mesh.sectors().report(sectors(mesh, params.sector)?, Window::Each(params.by)).await))
+}
+
+async fn nodes(
+    State(state): State<ApiState>,
+    Params(params): Params<NodeParams>,
+) -> Result<Json<Vec<NodeRow>>, ApiError> {
+    let mesh = &state.member()?.mesh;
+    let roster = mesh.roster();
+    let page = roster.nodes.range(params.from.unwrap_or(NodeId(0))..).take(NODE_ROWS);
+    let rows: Vec<_> = page.map(|(_, node)| node_row(mesh, node)).collect();
+    Ok(Json(join_all(rows).await))
+}
+
+async fn node_row(mesh: &MeshHandle, RosterNode { record, peer }: &RosterNode) -> NodeRow {
+    let version = version_of(mesh, record.id).await;
+    NodeRow {
+        node: record.id,
+        peer_id: peer.to_string(),
+        account: record.account,
+        region: record.region,
+        sector: record.sector,
+        agents: mesh.roster().hosted_by(record.id).count(),
+        is_reachable: record.service.is_reachable,
+        version,
+    }
+}
+
+async fn version_of(mesh: &MeshHandle, node: NodeId) -> Option<String> {
+    if node == mesh.me() {
+        return Some(env!("CARGO_PKG_VERSION").to_owned());
+    }
+    match mesh.post().ask(node, ControlRequest::Version, ASK_TIMEOUT).await.ok()? {
+        ControlAnswer::Version(version) => Some(version.chars().take(VERSION_CHARS_MAX).collect()),
+        _ => None,
+    }
+}
+
+/// Lists slow agents. Agents that the mesh currently avoids when assigning work are listed first.
+async fn slow(
+    State(state): State<ApiState>,
+    Params(params): Params<SlowParams>,
+) -> Result<Json<Vec<SlowRow>>, ApiError> {
+    let mesh = &state.member()?.mesh;
+    mesh.refresh().await;
+    let (now, health, mut rows) = (mesh.now(), mesh.health().view(), Vec::new());
+    for sector in sectors(mesh, params.sector)? {
+        let view = mesh.sectors().view(sector);
+        let wanted = view.iter().filter(|record| {
+            record.class != AgentClass::F
+                && params.cluster.is_none_or(|cluster| cluster == record.cluster)
+                && params.agent.is_none_or(|agent| agent == record.agent)
+        });
+        for record in wanted.filter(|record| !health.down.contains(&record.host)) {
+            let is_routed_around = match view.state(record, now) {
+                AgentState::Active => health.avoids(sector, record.host, record.agent),
+                AgentState::Degraded => true,
+                AgentState::Offline | AgentState::Quarantined | AgentState::Frozen => continue,
+            };
+            let (bottleneck, bottleneck_us) = record.impedance.bottleneck();
+            rows.push(SlowRow {
+                agent: record.agent,
+                host: record.host,
+                cluster: record.cluster,
+                is_routed_around,
+                z_us: record.z_us,
+                bottleneck,
+                bottleneck_us,
+                queue_depth: record.impedance.queue_depth,
+            });
+        }
+    }
+    rows.sort_unstable_by_key(|row| (Reverse((row.is_routed_around, row.z_us)), row.agent));
+    rows.truncate(params.limit.unwrap_or(SLOW_ROWS).into());
+    Ok(Json(rows))
+}
+
+/// Returns the requested sector, or all sectors if `only` is `None`.
+fn sectors(mesh: &MeshHandle, only: Option<SectorId>) -> Result<Vec<SectorId>, ApiError> {
+    let roster = mesh.roster();
+    match only {
+        None => Ok(roster.sectors.keys().copied().collect()),
+        Some(sector) if roster.sectors.contains_key(&sector) => Ok(vec![sector]),
+        Some(sector) => Err(ApiError::not_found(format!("there is no sector {sector}; see `mesh30k mesh tree`"))),
+    }
+}

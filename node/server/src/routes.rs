@@ -1,0 +1,115 @@
+//! The route table. Both the router and the OpenAPI description are built from it.
+
+use aide::generate::GenContext;
+use aide::openapi::{self, Operation};
+use aide::operation::OperationHandler;
+use aide::{OperationInput, OperationOutput};
+use axum::handler::Handler;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{self, MethodRouter};
+use axum::{Json, Router};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::state::ApiState;
+
+/// A route's responses, by status code.
+pub(super) type Answers = Vec<(Option<openapi::StatusCode>, openapi::Response)>;
+
+/// A router with lazy OpenAPI metadata.
+///
+/// aide's router builds every schema at startup. This type stores only the functions that build the schemas, and calls
+/// them when the description is first requested.
+pub(super) struct Routes {
+    pub(super) router: Router<ApiState>,
+    pub(super) list: Vec<Route>,
+}
+
+/// OpenAPI metadata of one route (an HTTP method and a path).
+pub(super) struct Route {
+    pub(super) method: &'static str,
+    pub(super) path: &'static str,
+    pub(super) summary: &'static str,
+    pub(super) takes: fn(&mut GenContext, &mut Operation),
+    pub(super) answers: fn(&mut GenContext, &mut Operation) -> Answers,
+}
+
+macro_rules! method {
+    ($name:ident) => {
+        pub(super) fn $name<H, I, O, T>(self, path: &'static str, handler: H, summary: &'static str) -> Self
+        where
+            H: Handler<T, ApiState> + OperationHandler<I, O>,
+            I: OperationInput,
+            O: OperationOutput,
+            T: 'static,
+        {
+            let (takes, answers) = (I::operation_input, O::inferred_responses);
+            self.with(Route { method: stringify!($name), path, summary, takes, answers }, routing::$name(handler))
+        }
+    };
+}
+
+impl Routes {
+    pub(super) fn new() -> Self {
+        Self { router: Router::new(), list: Vec::new() }
+    }
+
+    method!(get);
+    method!(post);
+
+    pub(super) fn merge(mut self, other: Self) -> Self {
+        self.router = self.router.merge(other.router);
+        self.list.extend(other.list);
+        self
+    }
+
+    fn with(mut self, route: Route, handler: MethodRouter<ApiState>) -> Self {
+        self.router = self.router.route(route.path, handler);
+        self.list.push(route);
+        self
+    }
+}
+
+/// A 202 response: the operation continues asynchronously.
+pub(super) struct AcceptedResponse<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for AcceptedResponse<T> {
+    fn into_response(self) -> Response {
+        (StatusCode::ACCEPTED, Json(self.0)).into_response()
+    }
+}
+
+impl<T: JsonSchema> OperationOutput for AcceptedResponse<T> {
+    type Inner = T;
+
+    fn inferred_responses(context: &mut GenContext, operation: &mut Operation) -> Answers {
+        let answer = Json::<T>::operation_response(context, operation).unwrap_or_default();
+        let description = "Accepted. The operation continues asynchronously.".to_owned();
+        vec![(Some(openapi::StatusCode::Code(202)), openapi::Response { description, ..answer })]
+    }
+}
+
+/// A 200 response if the transaction is final, and 202 otherwise.
+pub(super) struct Submitted<T> {
+    pub(super) is_final: bool,
+    pub(super) answer: T,
+}
+
+impl<T: Serialize> IntoResponse for Submitted<T> {
+    fn into_response(self) -> Response {
+        if self.is_final { Json(self.answer).into_response() } else { AcceptedResponse(self.answer).into_response() }
+    }
+}
+
+impl<T: JsonSchema> OperationOutput for Submitted<T> {
+    type Inner = T;
+
+    fn inferred_responses(context: &mut GenContext, operation: &mut Operation) -> Answers {
+        [
+            Json::<T>::inferred_responses(context, operation),
+            AcceptedResponse::<T>::inferred_responses(context, operation),
+        ]
+        .concat()
+    }
+}

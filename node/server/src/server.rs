@@ -1,0 +1,291 @@
+//! Route definitions and the HTTP server.
+
+use std::io;
+use std::net::TcpListener;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::http::{Method, Uri};
+use axum::middleware;
+use tokio_util::sync::CancellationToken;
+
+use super::guard::{Guard, guard};
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+use super::{
+    agents, carbon, dashboard, events, gov, harness, health, ledger, live, market, mesh, proofs, purchases, reputation,
+    stakes, status, tasks, tokens, trade, work,
+};
+
+/// Maximum size of a request body.
+pub(super) const BODY_BYTES_MAX: usize = mesh30k_runtime::access::HTTP_BODY_BYTES_MAX;
+
+/// Error returned when the API server cannot run.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot serve the API on the configured address")]
+pub struct ServeError(#[from] io::Error);
+
+/// Serves the API on `listener` until `shutdown` is cancelled. `mesh30k_config::bind` ensures that the address is a
+/// loopback address.
+///
+/// # Errors
+/// Returns [`ServeError`] if the listener cannot be used.
+pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
+    let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
+    let own = routes().router.merge(dashboard::routes()).with_state(state);
+    let app = protected(own.merge(mesh30k_gateway::routes(listener.local_addr()?)));
+    axum::serve(listener, app).with_graceful_shutdown(shutdown.cancelled_owned()).await?;
+    Ok(())
+}
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .merge(super::why::routes())
+        .merge(attached_routes())
+        .merge(super::conflicts::routes())
+        .merge(event_routes())
+        .merge(health::routes())
+        .merge(ledger_routes())
+        .merge(super::heal::routes())
+        .merge(market_routes())
+        .merge(super::report::routes())
+        .get("/v1/openapi.json", super::openapi::serve, "Get this OpenAPI description")
+        .get("/problems/{name}", super::problem::explain, "Explain a problem type")
+        .get("/healthz", status::health, "Check liveness")
+        .get("/readyz", status::ready, "Check readiness")
+        .get("/metrics", status::metrics, "Get Prometheus metrics")
+        .get("/v1/status", status::status, "Get the node's status")
+        .get("/v1/live", live::live, "Stream live updates")
+        .get("/v1/live/state", live::once, "Get one snapshot of the live state")
+        .get("/v1/earnings", live::earnings, "Get this node's earnings for the last 24 hours")
+        .get("/v1/mesh/tree", mesh::tree, "List sectors and clusters with their coordinators and leads")
+        .get("/v1/mesh/layout", mesh::layout, "Get the placement of all agents")
+        .get("/v1/mesh/agents", mesh::agents, "List agents and their states")
+        .get("/v1/mesh/find", mesh::find, "Search for the best matching agents")
+        .get("/v1/mesh/statistics", mesh::statistics, "Get agent counts, scores and latencies")
+        .get("/v1/mesh/history", mesh::history, "Get the impedance history of an agent or sector")
+        .get(
+            "/v1/harness/releases",
+            harness::releases,
+            "Test networks only: get the actual times at which agents acted in an event",
+        )
+        .get(
+            "/v1/harness/pauses",
+            harness::pauses,
+            "Test networks only: get the actual times at which agents were paused",
+        )
+        .get("/v1/harness/tasks", harness::tasks, "Test networks only: list long-running tasks")
+        .post("/v1/harness/tasks/{name}/panic", harness::panic, "Test networks only: inject a panic into a task")
+}
+
+fn ledger_routes() -> Routes {
+    Routes::new()
+        .get("/v1/genesis", ledger::genesis, "Get the genesis")
+        .post("/v1/transactions", ledger::submit, "Submit a signed transaction")
+        .post("/v1/transactions/batch", ledger::submit_batch, "Submit a batch of independent transactions")
+        .get("/v1/transactions/{id}", ledger::transaction, "Get a transaction's status and result")
+        .get("/v1/accounts/{id}", ledger::account, "Get an account")
+        .get("/v1/accounts/{id}/history", ledger::history, "List an account's transactions")
+        .get("/v1/accounts/{id}/keys", ledger::keys, "Get an account's signing policy")
+        .get("/v1/accounts/{id}/reputation", reputation::account_reputation, "Get an account's reputation and roles")
+        .get("/v1/receipts/{id}", ledger::receipt, "Get a transaction's finality proof")
+        .get("/v1/proofs/accounts/{id}", proofs::account, "Prove an account's state or absence")
+        .get("/v1/proofs/keys/{key}", proofs::key, "Prove the value of a state key, given in hexadecimal")
+        .get("/v1/blocks/{height}", ledger::block, "Get a final block")
+        .get("/v1/evidence", ledger::evidence, "List evidence against validators")
+        .get("/v1/proposals", gov::proposals, "List proposals and their tallies")
+        .get("/v1/proposals/{id}", gov::proposal, "Get a proposal")
+        .get("/v1/proposals/{id}/votes", gov::votes, "List the votes on a proposal")
+        .get("/v1/parameters", gov::parameters, "List the current parameters")
+        .get("/v1/freezes", gov::freezes, "List active freezes")
+        .get("/v1/roles", gov::roles, "List role holders")
+        .get("/v1/validators", gov::validators, "List validators")
+        .get("/v1/stakes", stakes::stakes, "List accounts that have bonded stake")
+        .get("/v1/stakes/{owner}", stakes::stake, "Get an account's stake")
+        .get("/v1/schedules", stakes::schedules, "List scheduled payments")
+        .get("/v1/carbon/report", carbon::report, "Get energy and carbon totals over a block range")
+        .get("/v1/carbon/intensity", carbon::intensity, "Get the effective carbon intensities")
+        .get("/v1/carbon/credits", carbon::credits, "List carbon credits")
+        .get(
+            "/v1/carbon/declarations/{account}",
+            carbon::declarations,
+            "Get an account's declared region and renewable share",
+        )
+        .get("/v1/carbon/emergencies", carbon::emergencies, "List climate emergencies")
+        .get(
+            "/v1/carbon/workers/{node}",
+            carbon::worker,
+            "Get a node's hardware and the carbon credits that it must retire",
+        )
+        .get("/v1/carbon/savings", carbon::savings, "List claimed carbon savings")
+}
+
+fn market_routes() -> Routes {
+    Routes::new()
+        .get("/v1/listings", market::listings, "List fixed-price listings")
+        .get("/v1/listings/{id}", market::listing, "Get a listing")
+        .get("/v1/orders/{id}", market::order, "Get a market order")
+        .get("/v1/contents/{id}", market::content, "Get registered content")
+        .get("/v1/auctions", trade::auctions, "List auctions")
+        .get("/v1/auctions/{id}", trade::auction, "Get an auction and its bids")
+        .get("/v1/escrows/{id}", trade::escrow, "Get an escrow")
+        .get("/v1/claims", trade::claims, "List payment claims that are open to dispute or await a ruling")
+        .get("/v1/contributions", reputation::contributions, "List contributions and their rewards")
+        .get("/v1/contributions/{evidence}", reputation::contribution, "Get a contribution")
+        .get("/v1/quotas", market::quota_offers, "List quota offers and loans")
+        .get("/v1/quotas/{account}", market::quota, "Get an account's quota")
+        .post("/v1/tasks/dispatch", tasks::dispatch, "Run one part of a task")
+        .post("/v1/tasks/decrypt", tasks::unseal, "Decrypt an attached agent's output after payment")
+        .get("/v1/tasks/{id}", tasks::show, "Get a task")
+        .get("/v1/tasks/{id}/receipts", tasks::receipts, "List the receipts of a task's parts")
+        .get("/v1/reserve", tasks::reserve, "Get the amount to reserve in addition to a part's price")
+}
+
+/// Returns the routes for managing attached agents, fetching their jobs and buying their work.
+fn attached_routes() -> Routes {
+    Routes::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(purchases::routes())
+}
+
+fn event_routes() -> Routes {
+    super::councils::routes()
+        .post("/v1/events/plan", events::plan, "Plan an event and get its earliest feasible T")
+        .get("/v1/events", events::list, "List events started on this node, newest first")
+        .post("/v1/events", events::start, "Start a signed event")
+        .get("/v1/events/{id}", events::report, "Get an event's report")
+        .get("/v1/events/{id}/gather", events::gather, "Check whether enough agents were ready, and suggest remedies")
+}
+
+/// Combines the dashboard files with custom `routes`, behind the same request guard as a node's API.
+pub fn dashboard_with(routes: Router) -> Router {
+    guarded(dashboard::files().merge(routes))
+}
+
+/// Adds the request guard, and fallback handlers that return problem details for unknown paths and methods.
+fn protected(routes: Router) -> Router {
+    guarded(routes.fallback(no_such_path).method_not_allowed_fallback(no_such_method))
+}
+
+/// Adds the request guard and the body size limit.
+pub(super) fn guarded(routes: Router) -> Router {
+    routes.layer(DefaultBodyLimit::max(BODY_BYTES_MAX)).layer(middleware::from_fn_with_state(Guard::new(), guard))
+}
+
+async fn no_such_path(uri: Uri) -> ApiError {
+    let path: String = uri.path().chars().take(80).collect();
+    ApiError::not_found(format!(
+        "unknown path `{path}`; see /v1/openapi.json for the API, /openai/v1/ and /mcp for the gateways, and \
+         / for the dashboard"
+    ))
+}
+
+async fn no_such_method(method: Method, uri: Uri) -> ApiError {
+    let path: String = uri.path().chars().take(80).collect();
+    ApiError::method_not_allowed(format!("`{path}` does not support {method}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::extract::{Body, Params, Segment, Wait};
+    use super::*;
+    use axum::routing::{get, post};
+    use mesh30k_api::problem::Problem;
+    use mesh30k_api::transactions::HexBody;
+    use mesh30k_ledger::types::Hash;
+    use std::io::{Read as _, Write as _};
+    use std::net::{SocketAddr, TcpStream};
+
+    /// Starts a test server on its own thread. It has the real middleware, one POST route and one GET route.
+    #[expect(clippy::disallowed_methods, reason = "a thread of the tests")]
+    fn serve_small() -> SocketAddr {
+        async fn echo(Body(body): Body<HexBody>) -> String {
+            body.hex
+        }
+        async fn wait(Segment(id): Segment<Hash>, Params(wait): Params<Wait>) -> String {
+            format!("{} {}", id.short(), wait.duration().as_millis())
+        }
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async move {
+                let routes = Router::new().route("/echo", post(echo)).route("/wait/{id}", get(wait));
+                let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+                axum::serve(listener, protected(routes)).await.unwrap();
+            });
+        });
+        address
+    }
+
+    fn ask(address: SocketAddr, head: &str, body: &str) -> (u16, String, String) {
+        let mut stream = TcpStream::connect(address).unwrap();
+        let host = if head.contains("Host:") { String::new() } else { format!("Host: {address}\r\n") };
+        let length = body.len();
+        write!(stream, "{head}\r\n{host}Connection: close\r\nContent-Length: {length}\r\n\r\n").unwrap();
+        // The server may respond and close the connection without reading a refused body.
+        let _ = stream.write_all(body.as_bytes());
+        let mut answer = Vec::new();
+        let _ = stream.read_to_end(&mut answer);
+        let answer = String::from_utf8(answer).unwrap();
+        let (headers, body) = answer.split_once("\r\n\r\n").unwrap();
+        let status = headers.split(' ').nth(1).unwrap().parse().unwrap();
+        (status, headers.to_ascii_lowercase(), body.to_owned())
+    }
+
+    fn problem(address: SocketAddr, head: &str, body: &str) -> Problem {
+        let (status, headers, body) = ask(address, head, body);
+        assert!(headers.contains("content-type: application/problem+json"), "{headers}");
+        assert!(!headers.contains("access-control"), "{headers}");
+        let problem: Problem = serde_json::from_str(&body).unwrap();
+        assert_eq!(problem.status, status);
+        assert!(!problem.detail.is_empty() && !problem.title.is_empty());
+        problem
+    }
+
+    const JSON: &str = "POST /echo HTTP/1.1\r\nContent-Type: application/json";
+
+    #[test]
+    fn valid_requests_succeed() {
+        let address = serve_small();
+        assert_eq!(ask(address, JSON, r#"{"hex":"00ff"}"#).2, "00ff");
+        let path = format!("GET /wait/{}?wait_ms=90000 HTTP/1.1", Hash([0xab; 32]));
+        assert_eq!(ask(address, &path, "").2, "abababab 60000");
+    }
+
+    #[test]
+    fn every_error_is_problem_details() {
+        let address = serve_small();
+        let kind =
+            |head: &str, body: &str| problem(address, head, body).kind.strip_prefix("/problems/").unwrap().to_owned();
+        assert_eq!(kind("GET /nowhere HTTP/1.1", ""), "not-found");
+        assert_eq!(kind("GET /echo HTTP/1.1", ""), "method-not-allowed");
+        assert_eq!(kind(JSON, "{"), "bad-request");
+        assert_eq!(kind(JSON, r#"{"hex":"00","more":1}"#), "bad-request");
+        assert_eq!(kind("POST /echo HTTP/1.1\r\nContent-Type: text/plain", r#"{"hex":"00"}"#), "not-json");
+        assert_eq!(kind("GET /wait/xyz HTTP/1.1", ""), "bad-request");
+        let path = format!("GET /wait/{}?wait_ms=soon HTTP/1.1", Hash::ZERO);
+        assert_eq!(kind(&path, ""), "bad-request");
+        assert_eq!(kind("GET /wait/x HTTP/1.1\r\nHost: evil.example", ""), "forbidden");
+    }
+
+    #[test]
+    fn oversized_body_is_refused() {
+        let address = serve_small();
+        let large = format!(r#"{{"hex":"{}"}}"#, "0".repeat(BODY_BYTES_MAX));
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
+        let head = format!("{JSON}\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", large.len());
+        stream.write_all(head.as_bytes()).unwrap();
+        // Send only the headers: the server must refuse based on Content-Length alone.
+        let mut answer = [0_u8; 512];
+        let read = stream.read(&mut answer).unwrap();
+        assert!(answer[..read].starts_with(b"HTTP/1.1 413"), "{}", String::from_utf8_lossy(&answer[..read]));
+    }
+
+    #[test]
+    fn routes_do_not_conflict() {
+        // Conflicting routes panic when the router is built.
+        let _ = routes().router.merge(dashboard::routes());
+    }
+}

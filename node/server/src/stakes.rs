@@ -1,0 +1,150 @@
+//! Routes for stakes and scheduled payments.
+
+use std::str::FromStr;
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::schedules::{ScheduleRow, SchedulesPage};
+use mesh30k_api::stakes::{StakeAnswer, StakeRow};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, Hash, NodeId};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::extract::{Params, Segment};
+use super::ledger::blocking;
+use super::problem::ApiError;
+use super::state::ApiState;
+
+/// Maximum number of rows per response.
+const ROWS_MAX: usize = 500;
+/// Maximum number of schedules scanned per page. This bounds the work when few schedules match the account filter.
+const SCANNED_MAX: usize = 10_000;
+
+/// An account id, or a node's account given as `node:2`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^(ftns1[a-z0-9]+|node:[0-9]+)$"))]
+pub(super) enum Owner {
+    Account(AccountId),
+    Node(NodeId),
+}
+
+impl FromStr for Owner {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wanted = |error: &dyn std::fmt::Display| format!("expected an account (ftns1...) or node:N: {error}");
+        match text.strip_prefix("node:") {
+            Some(number) => number.parse().map(Self::Node).map_err(|error| wanted(&error)),
+            None => text.parse().map(Self::Account).map_err(|error| wanted(&error)),
+        }
+    }
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AccountPage {
+    /// First account id of the page.
+    from: Option<AccountId>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SchedulePage {
+    /// First schedule id of the page.
+    from: Option<Hash>,
+    /// Restricts the list to schedules in which this account is the payer or the payee.
+    account: Option<AccountId>,
+}
+
+/// Lists the accounts that have ever bonded stake, sorted by account id.
+pub(super) async fn stakes(
+    State(state): State<ApiState>,
+    Params(page): Params<AccountPage>,
+) -> Result<Json<Vec<StakeRow>>, ApiError> {
+    let ledger = state.ledger().clone();
+    let from = page.from.unwrap_or(AccountId([0; 20]));
+    let rows = blocking(move || {
+        ledger.read(|state| {
+            let bonds = query::bonds(state, &from, ROWS_MAX)?.into_iter();
+            let row =
+                |(account, record)| Ok(StakeRow { account, node: query::node_of_account(state, &account)?, record });
+            bonds.map(row).collect::<Result<Vec<_>, StateError>>()
+        })
+    });
+    Ok(Json(rows.await?.map_err(|error| ApiError::internal(&error))?))
+}
+
+/// Returns one account's stake.
+pub(super) async fn stake(
+    State(state): State<ApiState>,
+    Segment(owner): Segment<Owner>,
+) -> Result<Json<StakeAnswer>, ApiError> {
+    let read = state.ledger().read(|state| stake_of(state, owner));
+    let found = read.map_err(|error| ApiError::internal(&error))?;
+    found.map(Json).ok_or_else(|| match owner {
+        Owner::Account(account) => {
+            ApiError::not_found(format!("account {account} does not exist; it has not received any funds yet"))
+        }
+        Owner::Node(node) => ApiError::not_found(format!("node {node} is not on the ledger")),
+    })
+}
+
+fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, StateError> {
+    let account = match owner {
+        Owner::Account(account) => account,
+        Owner::Node(node) => match query::node(state, node)? {
+            Some(record) => record.account,
+            None => return Ok(None),
+        },
+    };
+    let Some(held) = query::account(state, &account)? else { return Ok(None) };
+    let record = query::bond(state, &account)?.unwrap_or_default();
+    Ok(Some(StakeAnswer {
+        stake: StakeRow { account, node: query::node_of_account(state, &account)?, record },
+        free_uftns: held.balance,
+        unbonding_ms: query::parameter(state, Parameter::UnbondingMs)?,
+        time: query::tip(state)?.time,
+    }))
+}
+
+/// Lists scheduled payments, optionally for one account.
+pub(super) async fn schedules(
+    State(state): State<ApiState>,
+    Params(page): Params<SchedulePage>,
+) -> Result<Json<SchedulesPage>, ApiError> {
+    let ledger = state.ledger().clone();
+    let answer = blocking(move || ledger.read(|state| schedules_of(state, &page))).await?;
+    Ok(Json(answer.map_err(|error| ApiError::internal(&error))?))
+}
+
+fn schedules_of(state: &dyn StateRead, page: &SchedulePage) -> Result<SchedulesPage, StateError> {
+    let from = page.from.unwrap_or(Hash::ZERO);
+    let mut found = query::schedules(state, &from, SCANNED_MAX + 1)?;
+    let mut next = found.get(SCANNED_MAX).map(|(name, _)| *name);
+    found.truncate(SCANNED_MAX);
+    found.retain(|(_, record)| page.account.is_none_or(|account| account == record.from || account == record.to));
+    if let Some((name, _)) = found.get(ROWS_MAX) {
+        next = Some(*name);
+    }
+    found.truncate(ROWS_MAX);
+    let rows = found.into_iter().map(|(schedule, record)| ScheduleRow { schedule, record }).collect();
+    Ok(SchedulesPage { rows, next, time: query::tip(state)?.time })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn owner_parses_as_account_or_node() {
+        let account = AccountId([7; 20]);
+        assert_eq!(account.to_string().parse(), Ok(Owner::Account(account)));
+        assert_eq!("node:2".parse(), Ok(Owner::Node(NodeId(2))));
+        for bad in ["", "2", "node:", "node:x", "alice"] {
+            assert!(bad.parse::<Owner>().unwrap_err().contains("node:N"), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Shared state of the API handlers.
+
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwapOption;
+use mesh30k_api::carbon::LocalIntensity;
+use mesh30k_arrival::{ArrivalHandle, Harness};
+use mesh30k_chain::LedgerHandle;
+use mesh30k_grid::GridHandle;
+use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
+use mesh30k_membership::duties::BackgroundJobHandle;
+use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_membership::reachability::{Reachability, ReachabilityWatch};
+use mesh30k_p2p::Control;
+use mesh30k_repair::conflicts::ConflictHandle;
+use mesh30k_repair::heal::Healer;
+use mesh30k_runtime::clock;
+use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_tasks::TaskHandle;
+use mesh30k_tasks::attached::{AttachService, Attached, Tokens};
+
+use super::live::LiveHub;
+use super::problem::ApiError;
+use super::purchases::Buyer;
+
+/// The node's mesh components. They start only after the node is registered on the ledger.
+#[derive(Clone)]
+pub struct Member {
+    /// Sectors, cluster leads, the registry and freezes.
+    pub mesh: MeshHandle,
+    pub arrival: ArrivalHandle,
+    pub tasks: TaskHandle,
+    pub conflicts: ConflictHandle,
+    pub attached: Attached,
+    pub healer: Healer,
+    pub attach_service: AttachService,
+    pub tokens: Tokens,
+    /// Background jobs that submit transactions automatically.
+    pub duties: BackgroundJobHandle,
+}
+
+/// The dependencies of the API handlers.
+#[derive(Clone)]
+pub struct ApiParts {
+    pub ledger: LedgerHandle,
+    /// Handle to the p2p network.
+    pub control: Control,
+    /// Results of the reachability checks.
+    pub findings: ReachabilityWatch,
+    /// Buys work with the node's own account.
+    pub buyer: Buyer,
+    /// Prometheus metrics.
+    pub metrics: Metrics,
+    /// The test harness. On test networks, it records actual timings and injects faults.
+    pub harness: Harness,
+    /// The node's mesh components. Set once the node is registered and they are running.
+    pub member: Arc<OnceLock<Member>>,
+    /// Describes the recorded network delays that are replayed for this node's agents on a testnet. Empty if no delays
+    /// are replayed.
+    pub replay: String,
+    /// End date of the network, from the network file.
+    pub network_ends: Option<TimeMs>,
+    /// The local carbon intensity source, if one is configured.
+    pub grid: Option<GridHandle>,
+    /// Reason why the last registration attempt failed.
+    pub registration_failure: Arc<ArcSwapOption<String>>,
+    /// Broadcast hub of the live stream.
+    pub live: LiveHub,
+}
+
+/// Shared state of the API handlers. Clones share the same state.
+#[derive(Clone)]
+pub struct ApiState(Arc<ApiParts>);
+
+impl ApiState {
+    /// Creates the state from its parts.
+    #[must_use]
+    pub fn new(parts: ApiParts) -> Self {
+        Self(Arc::new(parts))
+    }
+
+    pub(super) fn ledger(&self) -> &LedgerHandle {
+        &self.0.ledger
+    }
+
+    pub(super) fn control(&self) -> &Control {
+        &self.0.control
+    }
+
+    pub(super) fn finding(&self) -> Option<Reachability> {
+        self.0.findings.borrow().clone()
+    }
+
+    pub(super) fn buyer(&self) -> &Buyer {
+        &self.0.buyer
+    }
+
+    pub(super) fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
+    pub(super) fn harness(&self) -> &Harness {
+        &self.0.harness
+    }
+
+    pub(super) fn live(&self) -> &LiveHub {
+        &self.0.live
+    }
+
+    pub(super) fn replay(&self) -> &str {
+        &self.0.replay
+    }
+
+    pub(super) fn network_ends(&self) -> Option<TimeMs> {
+        self.0.network_ends
+    }
+
+    /// Returns this node's account, once the node is registered.
+    pub(super) fn account(&self) -> Option<AccountId> {
+        Some(self.ledger().roster().nodes.get(&self.node()?)?.record.account)
+    }
+
+    /// Returns the current state of the local carbon intensity source.
+    pub(super) fn local_intensity(&self) -> Option<LocalIntensity> {
+        self.0.grid.as_ref().map(|grid| grid.shown(TimeMs(clock::wall_ms())))
+    }
+
+    /// Records the error of the last attempt to register this node. `status` shows it.
+    pub fn registration_failed(&self, reason: String) {
+        self.0.registration_failure.store(Some(Arc::new(reason)));
+    }
+
+    /// Returns the last registration error, or `None` if the node is now registered.
+    pub(super) fn registration_failure(&self) -> Option<String> {
+        self.0.registration_failure.load().as_deref().filter(|_| self.node().is_none()).cloned()
+    }
+
+    /// Returns the components of a registered node, or a 503 error if they are not running yet.
+    pub(super) fn member(&self) -> Result<&Member, ApiError> {
+        self.0.member.get().ok_or_else(|| ApiError::unavailable("this node has not joined the mesh yet; see /readyz"))
+    }
+
+    /// Returns this node's id, once the node is registered.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        self.ledger().roster().node_of(&self.control().local_peer_id())
+    }
+}

@@ -1,0 +1,125 @@
+//! Routes for liveness, readiness, metrics and status.
+
+use std::iter;
+
+use aide::UseApi;
+use axum::Json;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use mesh30k_api::status::{DiskRow, ProtocolRow, Reachability, Status};
+use mesh30k_chain::LedgerHandle;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock;
+use mesh30k_runtime::disk::DiskReading;
+use mesh30k_runtime::telemetry::CONTENT_TYPE;
+
+use super::alerts::{ReportedProblem, alerts};
+use super::gov::in_force;
+use super::problem::ApiError;
+use super::state::ApiState;
+
+/// Liveness probe. Always succeeds.
+pub(super) async fn health() -> &'static str {
+    "ok\n"
+}
+
+/// Readiness probe. Returns 200 with any warnings, or 503 with the reasons why the node is not ready.
+pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiError> {
+    let missing = sentences(&state.not_ready());
+    if !missing.is_empty() {
+        return Err(ApiError::unavailable(missing.join("; ")));
+    }
+    let warnings = state.warnings().into_iter().map(|(_, warning)| format!("warning: {warning}\n"));
+    Ok(iter::once("ready\n".to_owned()).chain(warnings).collect())
+}
+
+/// Returns the node's metrics followed by libp2p's, in the Prometheus text format.
+pub(super) async fn metrics(State(state): State<ApiState>) -> Result<UseApi<Response, String>, ApiError> {
+    let text = state.metrics().encode(Some(state.control().registry())).map_err(|error| ApiError::internal(&error))?;
+    Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response().into())
+}
+
+pub(super) async fn status(State(state): State<ApiState>) -> Json<Status> {
+    Json(current_status(&state))
+}
+
+pub(super) fn current_status(state: &ApiState) -> Status {
+    let (ledger, control) = (state.ledger(), state.control());
+    let chain = ledger.chain_status();
+    let context = ledger.context();
+    let node = state.node();
+    let (disk, DiskReading { free_bytes, total_bytes }) = ledger.disk().seen();
+    let alert_inputs = state.alert_inputs();
+    let status = Status {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        chain: context.chain.to_string(),
+        genesis: context.genesis,
+        node,
+        registration_failure: state.registration_failure(),
+        peer_id: control.local_peer_id().to_string(),
+        role: if chain.is_validator { "validator" } else { "observer" }.to_owned(),
+        peers: control.peers().len(),
+        reachability: reachability(state),
+        nat: state.finding().and_then(|finding| finding.nat),
+        final_height: chain.tip.height,
+        final_time: chain.tip.time,
+        clock: TimeMs(clock::wall_ms()),
+        ordered_height: chain.ordered_height,
+        leader: chain.leader,
+        halted: chain.halted,
+        protocol: protocol_row(ledger).unwrap_or_default(),
+        disk: DiskRow { state: disk.as_str().to_owned(), free_bytes, total_bytes },
+        mempool: chain.pool,
+        hosted_agents: node.map_or(0, |node| ledger.roster().hosted_by(node).count()),
+        health: super::health::brief(state),
+        conflicts: state.member().map(|member| member.conflicts.counts()).unwrap_or_default(),
+        background_jobs: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
+        slis: state.member().map(|member| member.mesh.sectors().sli_store().shown()).unwrap_or_default(),
+        replay: state.replay().to_owned(),
+        alerts: Vec::new(),
+        not_ready: sentences(&alert_inputs.not_ready),
+        warnings: sentences(&alert_inputs.warnings),
+        // `in_force` fails if the node is unregistered or the ledger state is unreadable. The error can be ignored,
+        // because other status fields report both cases.
+        freezes: in_force(state).unwrap_or_default(),
+        peak_rss_kib: peak_rss_kib(),
+    };
+    Status { alerts: alerts(&status, &alert_inputs), ..status }
+}
+
+fn sentences(complaints: &[ReportedProblem]) -> Vec<String> {
+    complaints.iter().map(|(_, sentence)| sentence.clone()).collect()
+}
+
+fn reachability(state: &ApiState) -> Reachability {
+    match state.finding() {
+        None => Reachability::Unknown,
+        Some(finding) if !finding.addresses.is_empty() => Reachability::Direct,
+        Some(_) if state.control().is_listening_at_relay() => Reachability::Relayed,
+        Some(_) => Reachability::Outbound,
+    }
+}
+
+fn protocol_row(ledger: &LedgerHandle) -> Option<ProtocolRow> {
+    let record = ledger.read(query::protocol).ok()?;
+    let (supported, pending) = (ledger.supported_version(), ledger.pending_upgrade());
+    Some(ProtocolRow { version: record.version, since: record.since, supported, pending })
+}
+
+/// Returns the peak resident memory in KiB on Linux, and 0 on other systems.
+fn peak_rss_kib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    line.and_then(|line| line.trim().trim_end_matches(" kB").trim().parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn reports_peak_resident_memory() {
+        assert!(super::peak_rss_kib() > 500);
+    }
+}

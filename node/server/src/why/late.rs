@@ -1,0 +1,141 @@
+//! Diagnosis for `why late`: why agents missed an event's target time T.
+
+use std::cmp::Reverse;
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::alerts::AlertKind::{Breaker, Clock, Down, Frozen, Mesh};
+use mesh30k_api::events::EventReport;
+use mesh30k_api::why::Explanation;
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_types::time::TimeUs;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{count, missed};
+use crate::extract::Params;
+use crate::problem::ApiError;
+use crate::state::ApiState;
+use crate::status::current_status;
+
+/// Number of recent events to search for the last completed one.
+const EVENTS_MAX: usize = 64;
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LateParams {
+    /// The event to explain. Defaults to the last completed synchronised event.
+    event: Option<EventId>,
+}
+
+pub(super) async fn answer(
+    State(state): State<ApiState>,
+    Params(which): Params<LateParams>,
+) -> Result<Json<Explanation>, ApiError> {
+    let member = state.member()?;
+    let report = match which.event {
+        Some(id) => member.arrival.report(id),
+        None => {
+            let mut newest = member.arrival.newest_reports(EVENTS_MAX).into_iter();
+            newest.find(|event| !event.at_once && event.state == "complete")
+        }
+    };
+    let mut why = Explanation::default();
+    let (event, target) = match (report, missed::gather(member, which.event).await) {
+        (Some(report), own) if own.as_ref().is_none_or(|own| own.target().0 <= report.at_us) => {
+            explain(&mut why, &report);
+            (report.event, TimeUs(report.at_us))
+        }
+        (_, Some(own)) => {
+            missed::explain(&mut why, &own, member.mesh.now());
+            (own.event(), own.target())
+        }
+        (_, None) => {
+            let missing = "this node has seen no such event since it started; use --api to query the node that started \
+                 the event";
+            return Err(ApiError::not_found(missing));
+        }
+    };
+    why.source = format!("event {event} at {}", target.to_ms());
+    for trouble in current_status(&state).alerts {
+        if matches!(trouble.kind, Down | Mesh | Frozen | Breaker | Clock) {
+            why.fact(trouble.message, None);
+        }
+    }
+    Ok(Json(why))
+}
+
+fn explain(why: &mut Explanation, event: &EventReport) {
+    let show = format!("mesh30k event show {}", event.event);
+    if event.at_once {
+        return why.fact("This event was not synchronised, so no agent could be late.", Some(&show));
+    }
+    if event.state != "complete" {
+        return why.fact(format!("This event is {} and has no final counts.", event.state), Some(&show));
+    }
+    let beside = event.ready.saturating_sub(event.estimated_within_10ms);
+    let (thrown, held) = if event.thrown { (beside, 0) } else { (0, beside) };
+    // Cap this count at the number of misses. An agent that became ready just after the target time T may still have
+    // acted within 10 ms of T.
+    let armed_late = event.classes.iter().map(|class| class.late).sum::<u64>().min(held);
+    let unprepared = format!(
+        "received the message or finished the work only after T ({}). A later T gives slow agents more time",
+        late_by_class(event)
+    );
+    let mut misses = [
+        (
+            event.unattended,
+            "could not be contacted (offline, frozen or not measured yet)",
+            Some("mesh30k mesh statistics --by cluster"),
+        ),
+        (
+            event.transit.saturating_sub(event.unattended),
+            "never answered: a host, cluster lead or link failed. Run this diagnosis on each host for its own agents",
+            Some("mesh30k mesh agents --state offline"),
+        ),
+        (
+            thrown,
+            "acted more than 10 ms from T: the event used the throw strategy, which does not compensate for \
+             network jitter as the hold strategy does",
+            Some("mesh30k event cascade --strategy hold"),
+        ),
+        (event.conflict, "could not comply and answered CONFLICT", Some(show.as_str())),
+        (armed_late, unprepared.as_str(), Some("mesh30k event plan --confidence 99.9%")),
+        (
+            held - armed_late,
+            "prepared in time but acted more than 10 ms from T. The cause is a busy CPU or an unstable clock \
+             on a host; a later T does not help",
+            None,
+        ),
+    ];
+    misses.sort_by_key(|(agents, ..)| Reverse(*agents));
+    for (agents, how, command) in misses.into_iter().filter(|(agents, ..)| *agents > 0) {
+        why.cause(format!("{} {how}.", count(agents, "agent")), command);
+    }
+    let (on_time, all) = (event.estimated_within_10ms, count(event.enrolled, "agent"));
+    why.fact(format!("An estimated {on_time} of {all} acted within 10 ms of T."), Some(&show));
+}
+
+fn late_by_class(event: &EventReport) -> String {
+    let classes = event.classes.iter().filter(|row| row.late > 0);
+    classes.map(|row| format!("{} of class {}", row.late, row.class)).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::causes;
+    use super::*;
+
+    #[test]
+    fn each_miss_has_one_cause_largest_first() {
+        let event = serde_json::from_value(serde_json::json!({
+            "event": "0".repeat(32), "state": "complete", "at_us": 0, "enrolled": 100, "ready": 90, "transit": 9, "unattended": 7,
+            "conflict": 1, "estimated_within_5ms": 0, "estimated_within_10ms": 67, "estimated_within_50ms": 90, "quorum": "",
+            "corrected": false, "classes": [{"class": "E", "enrolled": 100, "ready": 90, "late": 20, "conflict": 1, "transit": 9}],
+        }));
+        let output = causes(|why| explain(why, &event.unwrap()));
+        let agents: Vec<&str> = output.lines().filter_map(|line| line.split(' ').next()).collect();
+        assert_eq!(agents, ["20", "7", "3", "2", "1"], "{output}");
+        assert!(output.contains("after T (20 of class E)"), "{output}");
+    }
+}

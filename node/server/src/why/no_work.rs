@@ -1,0 +1,231 @@
+//! Diagnosis for `why no-work`. The possible causes are that the agents are ineligible, there is no demand, or other
+//! agents rank higher.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::alerts::{Alert, AlertKind, Severity};
+use mesh30k_api::conflicts::ConflictRow;
+use mesh30k_api::why::Explanation;
+use mesh30k_ledger::features::topology::AgentRecord;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{AgentId, Capabilities, SpanMs, Uftns, period_of};
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::registry::{Query, Record};
+use mesh30k_repair::conflicts::CaseFilter;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{begin, blocks_readiness, count};
+use crate::extract::Params;
+use crate::problem::ApiError;
+use crate::state::{ApiState, Member};
+use crate::status::current_status;
+
+/// Maximum number of an agent's conflicts to search when looking for the cause of its quarantine. Open conflicts are
+/// searched first.
+const CASES_MAX: u16 = 64;
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoWorkParams {
+    /// Name or id of one of this node's agents. Defaults to all of them.
+    agent: Option<String>,
+}
+
+#[derive(Default)]
+struct Facts {
+    is_disabled: bool,
+    /// This node's agents and their registry states. Includes only agents that accept tasks or are quarantined.
+    agents: Vec<(AgentId, Option<AgentState>)>,
+    /// The conflict that caused the quarantine of the first quarantined agent in `agents`.
+    conviction: Option<ConflictRow>,
+    best: Option<Rank>,
+    /// Number of task parts recently completed on this node.
+    done: usize,
+    /// Total amount in open escrows.
+    offered: Uftns,
+    was_work_paid_today: bool,
+}
+
+/// An agent's rank among the active agents with the same capabilities.
+struct Rank {
+    agent: Arc<Record>,
+    competitors: usize,
+    quicker: usize,
+    cheaper: usize,
+}
+
+pub(super) async fn answer(
+    State(state): State<ApiState>,
+    Params(which): Params<NoWorkParams>,
+) -> Result<Json<Explanation>, ApiError> {
+    let status = current_status(&state);
+    let Ok(member) = state.member() else { return Ok(Json(begin(&status, blocks_readiness))) };
+    let own = own_agents(member, which.agent.as_deref())?;
+    let covers =
+        |trouble: &Alert| trouble.scope.is_some_and(|scope| own.iter().any(|one| scope.covers(one.id, one.cluster)));
+    let mut why = begin(&status, |trouble| {
+        blocks_readiness(trouble)
+            || covers(trouble)
+            || (trouble.kind, trouble.severity) == (AlertKind::Mode, Severity::Fail)
+    });
+    let demand = state.ledger().read(|state| {
+        let today = query::period(state, period_of(query::tip(state)?.time))?.unwrap_or_default();
+        Ok::<_, StateError>((query::totals(state)?.escrows, !today.weight.is_zero()))
+    });
+    let (offered, was_work_paid_today) = demand.map_err(|error| ApiError::internal(&error))?;
+    let (registry, now) = (member.mesh.registry(), member.mesh.now());
+    let agents: Vec<_> = own.iter().map(|one| (one.id, registry.state(one.id, now))).collect();
+    let active = agents.iter().filter(|(_, state)| *state == Some(AgentState::Active));
+    let quickest = active.filter_map(|(id, _)| registry.get(*id)).min_by_key(|record| record.z_us).cloned();
+    let best = match quickest {
+        Some(agent) => Some(rank(member, agent).await),
+        None => None,
+    };
+    let conviction = match agents.iter().find(|(_, state)| *state == Some(AgentState::Quarantined)) {
+        Some((agent, _)) => conviction(member, *agent).await,
+        None => None,
+    };
+    let (is_disabled, done) = (!member.tasks.is_enabled(), member.tasks.done_here().len());
+    explain(&mut why, &Facts { is_disabled, agents, conviction, best, done, offered, was_work_paid_today });
+    Ok(Json(why))
+}
+
+/// Returns this node's agents that accept tasks or are quarantined. If `named` is set, returns only that agent.
+fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, ApiError> {
+    let (roster, attached) = (member.mesh.roster(), member.attached.rows());
+    let name_of =
+        |agent: &AgentRecord| attached.iter().find(|row| row.agent == agent.id).map(|row| row.name.to_string());
+    let is_meant = |agent: &&AgentRecord| {
+        named.is_none_or(|named| agent.id.to_string() == named || name_of(agent).as_deref() == Some(named))
+    };
+    let mut own: Vec<AgentRecord> = roster.hosted_by(member.mesh.me()).filter(is_meant).copied().collect();
+    if named.is_some() && own.is_empty() {
+        return Err(ApiError::not_found(
+            "this node hosts no such agent; see `mesh30k agent list`, or use --api to query the agent's host",
+        ));
+    }
+    let (registry, now) = (member.mesh.registry(), member.mesh.now());
+    let is_quarantined = |agent: &AgentRecord| registry.state(agent.id, now) == Some(AgentState::Quarantined);
+    own.retain(|it| it.capabilities.contains(Capabilities::COMPUTE) || name_of(it).is_some() || is_quarantined(it));
+    Ok(own)
+}
+
+async fn conviction(member: &Member, agent: AgentId) -> Option<ConflictRow> {
+    let filter = CaseFilter { all: false, agent: Some(agent), limit: CASES_MAX };
+    member.conflicts.list(None, filter).await.ok()?.conflicts.into_iter().find(|row| row.case.quarantines())
+}
+
+async fn rank(member: &Member, agent: Arc<Record>) -> Rank {
+    let capabilities = if agent.name.is_some() { agent.capabilities } else { Capabilities::COMPUTE };
+    let query = Query { capabilities, n: usize::MAX, state: Some(AgentState::Active), ..Query::default() };
+    let mut competitors = member.mesh.find(&query).await;
+    competitors.retain(|competitor| competitor.agent != agent.agent);
+    let quicker = competitors.iter().filter(|competitor| competitor.z_us < agent.z_us).count();
+    let cheaper = competitors.iter().filter(|competitor| competitor.price_uftns < agent.price_uftns).count();
+    Rank { agent, competitors: competitors.len(), quicker, cheaper }
+}
+
+fn explain(why: &mut Explanation, facts: &Facts) {
+    if facts.is_disabled {
+        why.cause("This node refuses all tasks. Set `tasks.enabled = true` and restart it.", None);
+    }
+    if facts.agents.is_empty() {
+        return why.cause(
+            "No agent in this selection accepts tasks. Attach a program or a model.",
+            Some("mesh30k agent attach --help"),
+        );
+    }
+    unfit(why, &facts.agents);
+    if let Some(row) = &facts.conviction {
+        let (conflict, id) = (&row.case.conflict, row.id());
+        let text = format!(
+            "Agent {} has been in quarantine since {}. Reason: {}. It gets no tasks or events until the fault \
+             is fixed or an operator releases it.",
+            conflict.agent, conflict.at, conflict.observation
+        );
+        why.cause(text, Some(&format!("mesh30k conflict show {id}")));
+    }
+    if facts.done > 0 {
+        why.fact(format!("This node has completed {} recently.", count(facts.done as u64, "task")), None);
+    }
+    let has_demand = facts.was_work_paid_today || !facts.offered.is_zero() || facts.done > 0;
+    if has_demand {
+        let paid = if facts.was_work_paid_today { "Work was paid in the mesh today. " } else { "" };
+        why.fact(format!("{paid}Open tasks and orders currently hold {}.", facts.offered), None);
+    } else {
+        let text = "There is no demand: the mesh has no open tasks. Try running one yourself.";
+        why.cause(text, Some("mesh30k task run hello --key KEY"));
+    }
+    let Some(Rank { agent, competitors, quicker, cheaper }) = &facts.best else { return };
+    let text = format!(
+        "The mesh lists agent {} as active, with a latency of {} and a reliability of {} %. Other agents with \
+         the same capabilities: {competitors} ({quicker} faster, {cheaper} cheaper).",
+        agent.agent,
+        SpanMs(agent.z_us.div_ceil(1_000)),
+        agent.reliability_ppm / 10_000
+    );
+    if has_demand && quicker + cheaper > 0 && (facts.done == 0 || facts.agents.len() == 1) {
+        why.cause(
+            format!("Other agents are likely to be chosen first. {text}"),
+            Some("mesh30k mesh find --sort impedance"),
+        );
+    } else {
+        why.fact(text, None);
+    }
+    if facts.agents.len() > 1 {
+        let text = format!(
+            "That agent is the fastest of the {} agents on this node, so the others may rank lower. To check \
+             a specific agent:",
+            facts.agents.len()
+        );
+        why.fact(text, Some("mesh30k why no-work AGENT"));
+    }
+}
+
+/// Adds causes for the agents that are ineligible for tasks, one cause per registry state.
+fn unfit(why: &mut Explanation, agents: &[(AgentId, Option<AgentState>)]) {
+    let states = [
+        (Some(AgentState::Quarantined), "as quarantined", Some("mesh30k conflict list")),
+        (
+            Some(AgentState::Offline),
+            "as offline: no program is polling for work, or heartbeats are not arriving",
+            Some("mesh30k agent list"),
+        ),
+        (Some(AgentState::Degraded), "as too slow for tasks", Some("mesh30k mesh agents --state degraded")),
+        (None, "as not yet reported; the first report takes a few seconds", None),
+    ];
+    for (state, words, command) in states {
+        let mut alike = agents.iter().filter(|agent| agent.1 == state);
+        let Some((first, _)) = alike.next() else { continue };
+        let more = match alike.count() {
+            0 => String::new(),
+            more => format!(" (and {more} more of this node's {} agents)", agents.len()),
+        };
+        why.cause(format!("The mesh lists agent {first}{more} {words}."), command);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::causes;
+    use super::*;
+
+    #[test]
+    fn local_causes_precede_lack_of_demand() {
+        let output = |state, offered| {
+            let facts = Facts { agents: vec![(AgentId(4), Some(state))], offered: Uftns(offered), ..Facts::default() };
+            causes(|why| explain(why, &facts))
+        };
+        assert_eq!(output(AgentState::Active, 1), "");
+        assert!(output(AgentState::Active, 0).starts_with("There is no demand"));
+        assert!(
+            output(AgentState::Quarantined, 0)
+                .starts_with("The mesh lists agent 4 as quarantined.\nThere is no demand")
+        );
+        assert!(causes(|why| explain(why, &Facts::default())).starts_with("No agent"));
+    }
+}

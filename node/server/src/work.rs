@@ -1,0 +1,140 @@
+//! Job routes for attached programs.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use mesh30k_api::event_log::ChangeKind;
+use mesh30k_api::work::{
+    Accepted, DoneRequest, FailRequest, HeartbeatRequest, Job, ReadyAnswer, STATE_BYTES_MAX, StateRequest,
+    SuperviseAnswer, SuperviseRequest,
+};
+use mesh30k_arrival_core::council::ParticipantId;
+use mesh30k_ledger::types::{AgentId, Scope};
+use mesh30k_runtime::clock::wall_us;
+use mesh30k_runtime::supervise::spawn_blocking;
+use mesh30k_tasks::attached::one_line;
+use mesh30k_tasks_core::attached::{LeaseId, OUTPUT_BYTES_MAX, Offer, WorkError};
+
+use super::bearer::{AgentAuth, token};
+use super::extract::{Body, Params, Segment, Wait};
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .post("/v1/work/next", next, "Wait for an agent's next job")
+        .post("/v1/work/{lease}/heartbeat", beat, "Renew a job's lease (heartbeat)")
+        .post("/v1/work/{lease}/ready", ready, "Submit a result and wait until shortly before T")
+        .post("/v1/work/{lease}/done", done, "Submit a result")
+        .post("/v1/work/{lease}/fail", fail, "Report a job as failed")
+        .post("/v1/work/{lease}/state", save_state, "Save the agent's state for later jobs")
+        .post("/v1/work/supervise", supervise, "Check whether a long-running program must be restarted")
+}
+
+/// Long-polls for the next job. The request body is unused but must be read. Otherwise the server could not detect a
+/// client disconnect.
+async fn next(
+    State(state): State<ApiState>,
+    _: AgentAuth,
+    headers: HeaderMap,
+    Params(wait): Params<Wait>,
+    _body: aide::NoApi<axum::body::Bytes>,
+) -> Result<Json<Option<Job>>, ApiError> {
+    Ok(Json(state.member()?.attached.next(token(&headers), wait.duration()).await?))
+}
+
+async fn beat(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Segment(lease): Segment<LeaseId>,
+    Body(beat): Body<HeartbeatRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.beat(agent, lease, &beat.log)?;
+    Ok(Json(Accepted {}))
+}
+
+async fn done(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Segment(lease): Segment<LeaseId>,
+    Body(done): Body<DoneRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    finish(&state, agent, lease, done)?;
+    Ok(Json(Accepted {}))
+}
+
+/// Submits a result like [`done`], then waits until shortly before the event's target time T and cues the program
+/// to act.
+async fn ready(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Segment(lease): Segment<LeaseId>,
+    Body(done): Body<DoneRequest>,
+) -> Result<Json<ReadyAnswer>, ApiError> {
+    let at_us = match finish(&state, agent, lease, done)?.event {
+        Some(event) => state.member()?.arrival.cue(ParticipantId { event: event.id, agent }).await,
+        None => Some(wall_us()),
+    };
+    let stopped = || ApiError::conflict("the event was cancelled or continues without this answer; do not act");
+    Ok(Json(ReadyAnswer { at_us: at_us.ok_or_else(stopped)? }))
+}
+
+fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -> Result<Offer, ApiError> {
+    let DoneRequest { output, usage } = done;
+    let attached = &state.member()?.attached;
+    if output.len() > OUTPUT_BYTES_MAX {
+        let reason = format!("the output has {} bytes; the limit is {OUTPUT_BYTES_MAX}", output.len());
+        attached.finish(agent, lease, Err(WorkError::Failed { reason: reason.clone(), retry: false }))?;
+        return Err(ApiError::too_large(reason));
+    }
+    Ok(attached.finish(agent, lease, Ok((output, usage)))?)
+}
+
+async fn fail(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Segment(lease): Segment<LeaseId>,
+    Body(FailRequest { reason, retry }): Body<FailRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.finish(agent, lease, Err(WorkError::Failed { reason: one_line(&reason), retry }))?;
+    Ok(Json(Accepted {}))
+}
+
+async fn save_state(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Segment(lease): Segment<LeaseId>,
+    Body(request): Body<StateRequest>,
+) -> Result<Json<Accepted>, ApiError> {
+    let (attached, bytes) = (state.member()?.attached.clone(), request.state.len());
+    if bytes > STATE_BYTES_MAX {
+        return Err(ApiError::too_large(format!("the state has {bytes} bytes; the limit is {STATE_BYTES_MAX}")));
+    }
+    let kept = spawn_blocking("agent-state", move || attached.save_state(agent, lease, request.state)).await;
+    let is_kept = kept.map_err(|_| ApiError::broken())?.map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(is_kept.then_some(Accepted {}).ok_or(WorkError::NoLease)?))
+}
+
+async fn supervise(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Body(SuperviseRequest { ended }): Body<SuperviseRequest>,
+) -> Result<Json<SuperviseAnswer>, ApiError> {
+    let member = state.member()?;
+    if let Some(how) = &ended {
+        let reason = format!("the agent's program exited ({how}) and is being restarted");
+        member.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
+    }
+    Ok(Json(member.attached.supervise(agent, ended.as_deref()).ok_or(WorkError::Absent)?))
+}
+
+impl From<WorkError> for ApiError {
+    fn from(error: WorkError) -> Self {
+        match error {
+            WorkError::Absent | WorkError::Busy | WorkError::Lost => Self::unavailable(error.to_string()),
+            WorkError::Failed { reason, .. } => Self::refused(reason),
+            WorkError::NoLease => Self::conflict(error.to_string()),
+        }
+    }
+}

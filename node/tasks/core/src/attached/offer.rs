@@ -1,0 +1,125 @@
+//! Work items for attached agents, and their results.
+
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+
+use mesh30k_arrival_core::event::EventId;
+use mesh30k_ledger::types::Hash;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Usage;
+
+/// Maximum size of an output, in bytes.
+pub const OUTPUT_BYTES_MAX: usize = 512 << 10;
+
+/// The purpose of a work item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum OfferKind {
+    /// A task paid from an escrow.
+    Task,
+    /// A trial run requested by the agent's owner.
+    Trial,
+    /// Work for an event. The node holds the answer until the target time T.
+    Event,
+}
+
+/// The event that a work item belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EventTarget {
+    pub id: EventId,
+    /// The target time T on the local machine's clock, in microseconds since the Unix epoch.
+    pub at_us: i64,
+}
+
+/// A work item offered to an attached agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Offer {
+    /// Idempotency key. The same work has the same key on every node and in every retry.
+    pub key: Hash,
+    pub kind: OfferKind,
+    pub input: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<EventTarget>,
+}
+
+impl Offer {
+    /// Creates an offer to process `input`.
+    #[must_use]
+    pub const fn new(kind: OfferKind, key: Hash, input: String) -> Self {
+        Self { key, kind, input, event: None }
+    }
+
+    /// Creates an offer to prepare an answer to `input` before `at_us`.
+    #[must_use]
+    pub fn of_event(id: EventId, at_us: i64, input: String) -> Self {
+        Self { key: Hash::of(&id.0), kind: OfferKind::Event, input, event: Some(EventTarget { id, at_us }) }
+    }
+}
+
+/// Identifies one attempt to process an offer. It is a string in JSON, because large JSON numbers lose precision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(extend("pattern" = "^[0-9]{1,20}$"))]
+pub struct LeaseId(pub u64);
+
+impl FromStr for LeaseId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        text.parse().map(Self)
+    }
+}
+
+impl TryFrom<String> for LeaseId {
+    type Error = ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, ParseIntError> {
+        text.parse()
+    }
+}
+
+impl From<LeaseId> for String {
+    fn from(lease: LeaseId) -> Self {
+        lease.to_string()
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+/// The result of completed work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Done {
+    pub output: String,
+    /// Token usage as reported by the program; unverified.
+    pub usage: Option<Usage>,
+    /// Time from the start to the end of the lease, in microseconds.
+    pub wall_us: u64,
+}
+
+/// An error in queueing, running or completing a work item.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WorkError {
+    /// No program is polling for this agent's work. The work did not start.
+    #[error("no program is polling for this agent's work")]
+    Absent,
+    /// The agent is already running its maximum number of concurrent jobs (slots). The work did not start.
+    #[error("all slots of the agent are in use")]
+    Busy,
+    #[error("the agent's program stopped responding before it finished the work")]
+    Lost,
+    /// The program reported a failure. `retry` is set if another agent might succeed.
+    #[error("{reason}")]
+    Failed { reason: String, retry: bool },
+    #[error(
+        "this agent does not hold that lease, because the job was completed, was cancelled or has expired; stop \
+         working on the job"
+    )]
+    NoLease,
+}

@@ -1,0 +1,45 @@
+//! Token usage of language models. The seller reports the token counts, and the node caps them based on the input and
+//! output lengths.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of tokens that a chat template may add to a prompt.
+const TEMPLATE_TOKENS_MAX: u32 = 256;
+/// Maximum number of end-of-sequence tokens. They do not appear in the answer's text.
+const END_TOKENS_MAX: u32 = 8;
+/// Assumed number of bytes per token if the program reports no usage.
+const BYTES_PER_TOKEN: u32 = 4;
+
+/// Numbers of input and output tokens that a language model processed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema)]
+pub struct Usage {
+    pub prompt_tokens: u32,
+    pub completion_tokens: u32,
+}
+
+impl Usage {
+    /// Returns the billable usage for an input and output of these lengths.
+    ///
+    /// A token is at least one byte long, so the reported counts are capped at the text length plus a small allowance
+    /// for hidden tokens. If the program reported no counts, they are estimated from the lengths.
+    #[must_use]
+    pub fn plausible(claimed: Option<Self>, input_bytes: usize, output_bytes: usize) -> Self {
+        let tokens = |claimed: Option<u32>, bytes: usize, unseen: u32| {
+            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+            claimed.map_or(bytes.div_ceil(BYTES_PER_TOKEN), |claimed| claimed.min(bytes.saturating_add(unseen)))
+        };
+        Self {
+            prompt_tokens: tokens(claimed.map(|usage| usage.prompt_tokens), input_bytes, TEMPLATE_TOKENS_MAX),
+            completion_tokens: tokens(claimed.map(|usage| usage.completion_tokens), output_bytes, END_TOKENS_MAX),
+        }
+    }
+
+    /// Returns the cost at a price of `price_uftns` per 1,000 tokens, rounded up.
+    #[must_use]
+    pub fn cost_uftns(self, price_uftns: u64) -> u64 {
+        let tokens = u64::from(self.prompt_tokens).saturating_add(u64::from(self.completion_tokens));
+        tokens.saturating_mul(price_uftns).div_ceil(1_000)
+    }
+}

@@ -1,0 +1,185 @@
+//! Work queue and leases of one attached agent. All times come from a monotonic clock.
+
+use std::collections::BTreeMap;
+
+use super::{Done, LeaseId, Offer, OfferKind, TrackRecord, Usage, WorkError};
+
+/// Maximum number of queued offers while the agent is at its concurrency limit. Paid tasks are rejected instead of
+/// queued, because another agent can run them sooner.
+const WAITING_MAX: usize = 8;
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Waiting { since_us: u64 },
+    Leased { since_us: u64, until_us: u64 },
+}
+
+/// State machine that leases offers to an agent's program and accepts or refuses its results.
+#[derive(Debug)]
+pub struct Worker {
+    slots: usize,
+    lease_us: u64,
+    /// Unfinished offers. Ids increase, so the first entry is the oldest.
+    open: BTreeMap<LeaseId, (Offer, Stage)>,
+    /// Outcomes of finished offers. Each is kept until `withdraw` is called for it.
+    outcomes: BTreeMap<LeaseId, Result<Done, WorkError>>,
+    /// Number of pending long polls.
+    polls: usize,
+    /// Liveness deadline of the program. Until this time, the program counts as connected even if it has no pending
+    /// request.
+    present_until_us: u64,
+    record: TrackRecord,
+}
+
+impl Worker {
+    /// Creates a worker that runs up to `slots` offers concurrently. Its leases expire after `lease_us` without
+    /// renewal.
+    #[must_use]
+    pub fn new(slots: usize, lease_us: u64) -> Self {
+        let (open, outcomes, record) = Default::default();
+        Self { slots, lease_us, open, outcomes, polls: 0, present_until_us: 0, record }
+    }
+
+    /// Returns `true` if the program is polling, holds a lease, or was recently active.
+    #[must_use]
+    pub fn is_present(&self, now_us: u64) -> bool {
+        let is_held = |stage: &Stage| matches!(stage, Stage::Leased { until_us, .. } if now_us < *until_us);
+        self.polls > 0 || now_us < self.present_until_us || self.open.values().any(|(_, stage)| is_held(stage))
+    }
+
+    /// Returns the number of queued and leased offers.
+    #[must_use]
+    pub fn queue_depth(&self) -> usize {
+        self.open.len()
+    }
+
+    #[must_use]
+    pub const fn record(&self) -> &TrackRecord {
+        &self.record
+    }
+
+    /// Records that the program is alive.
+    pub const fn on_heard(&mut self, now_us: u64) {
+        self.present_until_us = now_us.saturating_add(self.lease_us);
+    }
+
+    /// Registers a pending long poll for work.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::Busy`] if the number of pending polls is already twice the agent's concurrency limit.
+    pub const fn begin_poll(&mut self) -> Result<(), WorkError> {
+        if self.polls >= self.slots.saturating_mul(2) {
+            return Err(WorkError::Busy);
+        }
+        self.polls = self.polls.saturating_add(1);
+        Ok(())
+    }
+
+    /// Unregisters a long poll. If the connection broke before the response, the program is marked absent immediately,
+    /// without waiting for a timeout.
+    pub const fn end_poll(&mut self, now_us: u64, is_answered: bool) {
+        self.polls = self.polls.saturating_sub(1);
+        self.present_until_us = if is_answered { now_us.saturating_add(self.lease_us) } else { now_us };
+    }
+
+    /// Queues an offer. `id` must be greater than all earlier ids.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::Absent`] if no program is connected, or [`WorkError::Busy`] if the queue is full.
+    pub fn offer(&mut self, now_us: u64, id: LeaseId, offer: Offer) -> Result<(), WorkError> {
+        self.expire(now_us);
+        let waiting_max = if offer.kind == OfferKind::Task { 0 } else { WAITING_MAX };
+        if !self.is_present(now_us) {
+            return Err(WorkError::Absent);
+        }
+        if self.open.len() >= self.slots.saturating_add(waiting_max) {
+            return Err(WorkError::Busy);
+        }
+        self.open.insert(id, (offer, Stage::Waiting { since_us: now_us }));
+        Ok(())
+    }
+
+    /// Leases the oldest queued offer.
+    pub fn lease(&mut self, now_us: u64) -> Option<(LeaseId, Offer)> {
+        self.expire(now_us);
+        let (id, (offer, stage)) =
+            self.open.iter_mut().find(|(_, (_, stage))| matches!(stage, Stage::Waiting { .. }))?;
+        *stage = Stage::Leased { since_us: now_us, until_us: now_us.saturating_add(self.lease_us) };
+        Some((*id, offer.clone()))
+    }
+
+    /// Renews a lease and returns how long it has been held, in microseconds.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::NoLease`] if the lease is unknown or has ended.
+    pub fn renew(&mut self, now_us: u64, id: LeaseId) -> Result<u64, WorkError> {
+        self.expire(now_us);
+        self.on_heard(now_us);
+        let Some((_, Stage::Leased { since_us, until_us })) = self.open.get_mut(&id) else {
+            return Err(WorkError::NoLease);
+        };
+        *until_us = now_us.saturating_add(self.lease_us);
+        Ok(now_us.saturating_sub(*since_us))
+    }
+
+    /// Completes a lease with the program's answer and returns the original offer.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::NoLease`] if the lease is unknown or has ended.
+    pub fn finish(
+        &mut self,
+        now_us: u64,
+        id: LeaseId,
+        answer: Result<(String, Option<Usage>), WorkError>,
+    ) -> Result<Offer, WorkError> {
+        let wall_us = self.renew(now_us, id)?;
+        self.end(now_us, id, answer.map(|(output, usage)| Done { output, usage, wall_us })).ok_or(WorkError::NoLease)
+    }
+
+    /// Returns the outcome of an offer, or `None` while it is queued or leased.
+    pub fn outcome(&mut self, now_us: u64, id: LeaseId) -> Option<Result<Done, WorkError>> {
+        self.expire(now_us);
+        (!self.open.contains_key(&id)).then(|| self.outcomes.get(&id).cloned().unwrap_or(Err(WorkError::Lost)))
+    }
+
+    /// Removes an offer, finished or not. This does not affect the agent's track record.
+    pub fn withdraw(&mut self, id: LeaseId) {
+        self.open.remove(&id);
+        self.outcomes.remove(&id);
+    }
+
+    /// Records that the program has crashed, and expires its leases immediately.
+    pub fn on_crash(&mut self, now_us: u64) {
+        self.present_until_us = now_us;
+        for (_, stage) in self.open.values_mut() {
+            if let Stage::Leased { until_us, .. } = stage {
+                *until_us = now_us;
+            }
+        }
+        self.expire(now_us);
+    }
+
+    fn expire(&mut self, now_us: u64) {
+        let is_present = self.is_present(now_us);
+        let overdue = self.open.iter().filter_map(|(id, (offer, stage))| match *stage {
+            Stage::Leased { until_us, .. } => (now_us >= until_us).then_some((*id, WorkError::Lost)),
+            Stage::Waiting { since_us } => {
+                let is_left = offer.kind == OfferKind::Task && now_us.saturating_sub(since_us) >= self.lease_us;
+                (is_left || !is_present).then_some((*id, WorkError::Absent))
+            }
+        });
+        for (id, error) in overdue.collect::<Vec<_>>() {
+            self.end(now_us, id, Err(error));
+        }
+    }
+
+    fn end(&mut self, now_us: u64, id: LeaseId, outcome: Result<Done, WorkError>) -> Option<Offer> {
+        let (offer, _) = self.open.remove(&id)?;
+        match &outcome {
+            Ok(done) => self.record.on_done(now_us, done.wall_us),
+            Err(_) => self.record.on_failed(now_us),
+        }
+        self.outcomes.insert(id, outcome);
+        Some(offer)
+    }
+}

@@ -1,0 +1,317 @@
+//! Work queues for attached agents: callers offer work, and programs long-poll for it.
+//!
+//! There is no background task. Each waiting caller checks for lease expiry itself.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_api::agents::{AttachedRow, LogRow};
+use mesh30k_api::work::{Job, SuperviseAnswer};
+use mesh30k_ledger::types::{AgentId, Capabilities};
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::heartbeat::AgentReport;
+use mesh30k_runtime::clock::{self, monotonic_us};
+use mesh30k_runtime::private_file::FileError;
+use mesh30k_runtime::roster::Roster;
+use mesh30k_tasks_core::attached::{Done, LeaseId, Offer, Usage, WorkError};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::attachment::{AttachedRegistration, Attachment};
+use super::supervision::Absence;
+use super::tokens::{TokenId, id_of};
+use crate::checkpoints::Checkpoints;
+
+/// Interval between checks for an expired lease.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A handle to the agents attached to this node. Clones share the same state.
+#[derive(Clone)]
+pub struct Attached(Arc<Shared>);
+
+struct Shared {
+    agents: Mutex<BTreeMap<AgentId, Attachment>>,
+    checkpoints: Checkpoints,
+    /// The next lease id. It is initialised from the wall clock, so that ids are not reused after a restart.
+    next_lease: AtomicU64,
+    changes: watch::Sender<()>,
+}
+
+/// A handle to an offered work item that has not completed yet. Dropping it cancels the work.
+pub struct Pending {
+    attached: Attached,
+    agent: AgentId,
+    lease: LeaseId,
+}
+
+/// A guard for a long poll in progress. If the connection breaks, the guard is dropped with `is_answered` still false.
+struct Poll<'a> {
+    attached: &'a Attached,
+    token: TokenId,
+    is_answered: bool,
+}
+
+impl Attached {
+    pub(super) fn new(registrations: Vec<AttachedRegistration>, checkpoints: Checkpoints) -> Self {
+        let agents = Mutex::new(
+            registrations
+                .into_iter()
+                .filter_map(|registration| Some((registration.agent, resume(registration, &checkpoints)?)))
+                .collect(),
+        );
+        let next_lease = AtomicU64::new(clock::wall_us().unsigned_abs());
+        Self(Arc::new(Shared { agents, checkpoints, next_lease, changes: watch::Sender::new(()) }))
+    }
+
+    /// Offers work to an agent without blocking.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::Absent`] if the agent is unavailable, or [`WorkError::Busy`] if it is at capacity.
+    pub fn offer(&self, agent: AgentId, offer: Offer) -> Result<Pending, WorkError> {
+        // Refuse work until a lost agent checkpoint has been restored. Otherwise the program would run without its
+        // state and then save incorrect state.
+        self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
+        let lease = LeaseId(self.0.next_lease.fetch_add(1, Ordering::Relaxed));
+        self.with(agent, |it| it.worker.offer(monotonic_us(), lease, offer)).ok_or(WorkError::Absent)??;
+        self.0.changes.send_replace(());
+        Ok(Pending { attached: self.clone(), agent, lease })
+    }
+
+    /// Long-polls for the next job of the agent that owns `token`.
+    ///
+    /// Returns `None` if no job arrives within `wait`, or if the agent is detached in the meantime.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::Busy`] if the agent has too many concurrent polls.
+    pub async fn next(&self, token: &str, wait: Duration) -> Result<Option<Job>, WorkError> {
+        let (token, mut changes) = (id_of(token), self.0.changes.subscribe());
+        self.with_token(token, |it| it.worker.begin_poll().map(|()| it.supervision.on_poll())).transpose()?;
+        let poll = Poll { attached: self, token, is_answered: false };
+        let lease = |it: &mut Attachment| {
+            let (lease, offer) = it.worker.lease(monotonic_us())?;
+            it.note(&format!("{} started, {} bytes", offer.key.short(), offer.input.len()));
+            let state = self.0.checkpoints.content(it.registration.agent)?.state.clone();
+            Some(Job { lease, lease_ms: it.registration.declared.lease_ms, state, offer })
+        };
+        let job = timeout(wait, async {
+            loop {
+                if let Some(job) = self.with_token(token, lease)? {
+                    return Some(job);
+                }
+                changes.changed().await.ok()?;
+            }
+        });
+        let job = job.await.ok().flatten();
+        poll.answer();
+        Ok(job)
+    }
+
+    /// Renews a lease and appends `log` to the agent's log.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::NoLease`] if the agent does not hold the lease.
+    pub fn beat(&self, agent: AgentId, lease: LeaseId, log: &str) -> Result<(), WorkError> {
+        let renewed = self.with(agent, |it| {
+            it.note(log);
+            it.worker.renew(monotonic_us(), lease).map(drop)
+        });
+        renewed.ok_or(WorkError::NoLease)?
+    }
+
+    /// Completes a lease with the program's answer and returns the original offer.
+    ///
+    /// # Errors
+    /// Returns [`WorkError::NoLease`] if the agent does not hold the lease.
+    pub fn finish(
+        &self,
+        agent: AgentId,
+        lease: LeaseId,
+        answer: Result<(String, Option<Usage>), WorkError>,
+    ) -> Result<Offer, WorkError> {
+        let said = match &answer {
+            Ok((output, _)) => format!("done, {} bytes", output.len()),
+            Err(error) => format!("failed: {error}"),
+        };
+        let finished = self.with(agent, |it| {
+            let offer = it.worker.finish(monotonic_us(), lease, answer)?;
+            it.note(&format!("{} {said}", offer.key.short()));
+            Ok(offer)
+        });
+        self.0.changes.send_replace(());
+        finished.ok_or(WorkError::NoLease)?
+    }
+
+    /// Saves an agent's state, blocking until it is on disk.
+    ///
+    /// Returns `false` without saving if the lease has ended, because another instance of the program may be running by
+    /// then.
+    pub fn save_state(&self, agent: AgentId, lease: LeaseId, state: String) -> Result<bool, FileError> {
+        self.0.checkpoints.set_state(agent, state, || self.beat(agent, lease, "").is_ok())
+    }
+
+    pub fn checkpoints(&self) -> &Checkpoints {
+        &self.0.checkpoints
+    }
+
+    /// Reloads an agent's log after its checkpoint was restored. Detaches the agent if the checkpoint belongs to an
+    /// agent with a different name.
+    pub(crate) fn on_restored(&self, agent: AgentId) {
+        self.agents().retain(|id, it| {
+            *id != agent || resume(it.registration, &self.0.checkpoints).map(|resumed| it.log = resumed.log).is_some()
+        });
+    }
+
+    /// Handles a poll from the supervisor of a long-running program. `ended` is the exit reason if the program has
+    /// exited.
+    pub fn supervise(&self, agent: AgentId, ended: Option<&str>) -> Option<SuperviseAnswer> {
+        self.with(agent, |it| {
+            let now_us = monotonic_us();
+            if let Some(reason) = ended {
+                it.note(&format!("program exited: {reason}"));
+                it.worker.on_crash(now_us);
+                it.supervision.on_ended();
+                self.0.changes.send_replace(());
+            }
+            let restart = it.supervision.on_asked(now_us, it.worker.is_present(now_us));
+            SuperviseAnswer { has_started: it.supervision.has_started(), restart }
+        })
+    }
+
+    /// Returns the reason why a disconnected program needs manual intervention, or `None` if it may still recover
+    /// automatically.
+    pub fn absence(&self, agent: AgentId) -> Option<Absence> {
+        self.with(agent, |it| it.supervision.absence(monotonic_us()))?
+    }
+
+    /// Asks the supervisor of an attached agent to restart the agent's program.
+    pub fn request_restart(&self, agent: AgentId) {
+        self.with(agent, |it| it.supervision.request_restart());
+    }
+
+    /// Returns the agent that `token` authenticates.
+    #[must_use]
+    pub fn agent_of(&self, token: &str) -> Option<AgentId> {
+        self.with_token(id_of(token), |it| it.registration.agent)
+    }
+
+    /// Returns an agent's expected processing time in microseconds, as (median, 95th percentile).
+    ///
+    /// Returns `None` while its program is not connected.
+    #[must_use]
+    pub fn work_us(&self, agent: AgentId) -> Option<(u64, u64)> {
+        self.with(agent, |it| it.worker.is_present(monotonic_us()).then(|| it.work_us()))?
+    }
+
+    /// Returns the status of an attached agent.
+    #[must_use]
+    pub fn row(&self, agent: AgentId) -> Option<AttachedRow> {
+        self.with(agent, |it| it.row(monotonic_us()))
+    }
+
+    #[must_use]
+    pub fn rows(&self) -> Vec<AttachedRow> {
+        self.agents().values().map(|it| it.row(monotonic_us())).collect()
+    }
+
+    /// Returns the most recent lines of an agent's log.
+    #[must_use]
+    pub fn log(&self, agent: AgentId) -> Vec<LogRow> {
+        self.with(agent, |it| it.log.iter().cloned().collect()).unwrap_or_default()
+    }
+
+    /// Fills in the heartbeat reports of attached agents.
+    ///
+    /// An agent is reported offline if no program is attached to it or if its checkpoint is lost.
+    pub fn describe(&self, roster: &Roster, reports: &mut [AgentReport]) {
+        for report in reports {
+            if roster.agents.get(&report.agent).is_some_and(|it| it.capabilities.contains(Capabilities::ATTACHED))
+                && self
+                    .with(report.agent, |it| it.describe(monotonic_us(), report))
+                    .and(self.0.checkpoints.content(report.agent))
+                    .is_none()
+            {
+                report.state = AgentState::Offline;
+            }
+        }
+    }
+
+    pub(super) fn registrations(&self) -> Vec<AttachedRegistration> {
+        self.agents().values().map(|it| it.registration).collect()
+    }
+
+    /// Replaces the set of attached agents. New agents count as connected, because their programs are about to poll.
+    pub(super) fn set_registrations(&self, registrations: &[AttachedRegistration]) {
+        let mut agents = self.agents();
+        agents.retain(|_, it| registrations.iter().any(|registration| registration.token == it.registration.token));
+        for registration in registrations {
+            if let Entry::Vacant(free) = agents.entry(registration.agent)
+                && let Some(attachment) = resume(*registration, &self.0.checkpoints)
+            {
+                free.insert(attachment).worker.on_heard(monotonic_us());
+            }
+        }
+        self.0.changes.send_replace(());
+    }
+
+    fn with<T>(&self, agent: AgentId, act: impl FnOnce(&mut Attachment) -> T) -> Option<T> {
+        self.agents().get_mut(&agent).map(act)
+    }
+
+    fn with_token<T>(&self, token: TokenId, act: impl FnOnce(&mut Attachment) -> T) -> Option<T> {
+        self.agents().values_mut().find(|it| it.registration.token == token).map(act)
+    }
+
+    fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, Attachment>> {
+        self.0.agents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Rebuilds an agent's in-memory state, taking the log from its checkpoint.
+///
+/// Returns `None` if the checkpoint has a different agent name. This happens if the registration was restored from a
+/// backup after the agent id was reassigned.
+fn resume(registration: AttachedRegistration, checkpoints: &Checkpoints) -> Option<Attachment> {
+    let kept = checkpoints.content(registration.agent).unwrap_or_default();
+    kept.name
+        .is_none_or(|name| name == registration.declared.name)
+        .then(|| Attachment::new(registration, kept.log.clone().into()))
+}
+
+impl Pending {
+    /// Waits for the result of the work. This method is cancel safe.
+    ///
+    /// # Errors
+    /// Returns a [`WorkError`] if the work failed or was lost.
+    pub async fn outcome(&mut self) -> Result<Done, WorkError> {
+        let mut changes = self.attached.0.changes.subscribe();
+        loop {
+            let outcome = self.attached.with(self.agent, |it| it.worker.outcome(monotonic_us(), self.lease));
+            if let Some(outcome) = outcome.ok_or(WorkError::Lost)? {
+                return outcome;
+            }
+            // Check again after either a change or a timeout.
+            let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+        }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.attached.with(self.agent, |it| it.worker.withdraw(self.lease));
+    }
+}
+
+impl Poll<'_> {
+    fn answer(mut self) {
+        self.is_answered = true;
+    }
+}
+
+impl Drop for Poll<'_> {
+    fn drop(&mut self) {
+        self.attached.with_token(self.token, |it| it.worker.end_poll(monotonic_us(), self.is_answered));
+    }
+}

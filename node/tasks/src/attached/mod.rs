@@ -1,0 +1,28 @@
+//! Attached agents: external programs, models and people that work through this node.
+//!
+//! A program authenticates with a bearer token instead of a key, and long-polls the node for work.
+//! [`mesh30k_tasks_core::attached`] holds the sans-IO logic for offers and leases. This module adds waiting, persistence and
+//! ledger registration.
+//!
+//! - [`AttachService`] attaches and detaches agents, and registers them on the ledger.
+//! - [`Attached`] queues work for each agent. [`Attached::offer`] returns a [`Pending`] result. The program leases the
+//!   job with [`Attached::next`], renews the lease while it runs, and completes it with [`Attached::finish`].
+//! - [`Tokens`] holds the owner token and the spending tokens, each of which has a spending limit.
+//!
+//! Registrations and tokens survive a node restart. An agent gets no work while its checkpoint is lost, and it can save
+//! state only while it holds a lease.
+
+mod attachment;
+mod events;
+mod handle;
+mod replicator;
+mod service;
+mod supervision;
+mod tokens;
+
+pub use attachment::one_line;
+pub use handle::{Attached, Pending};
+pub use replicator::{Repair, Replicator};
+pub use service::{AttachError, AttachService};
+pub use supervision::Absence;
+pub use tokens::{TokenError, TokenId, Tokens};

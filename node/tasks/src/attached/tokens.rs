@@ -1,0 +1,202 @@
+//! API tokens: the owner token and spending tokens. A spending token can spend from the node's account, up to a limit.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_api::tokens::{OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow};
+use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_types::agent_name::AgentName;
+
+const FILE: &str = "tokens.json";
+/// Maximum number of spending tokens.
+const TOKENS_MAX: usize = 256;
+
+/// The hash of a token. Tokens are looked up and compared by this hash.
+pub type TokenId = Hash;
+
+type Spenders = BTreeMap<TokenId, TokenRow>;
+
+/// An error from creating, revoking or charging a token.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenError {
+    #[error("unknown token; run `mesh30k token list` to see existing tokens")]
+    Unknown,
+    #[error("a token named {0} already exists; choose another name or run `mesh30k token revoke {0}`")]
+    Taken(AgentName),
+    #[error("a node can have at most {TOKENS_MAX} tokens; revoke one first")]
+    TooMany,
+    #[error(
+        "this request may cost {wanted}, but token {name} has only {left} left; create another with `mesh30k \
+         token new`"
+    )]
+    Limit { name: AgentName, wanted: Uftns, left: Uftns },
+    #[error("cannot get random bytes for a token from the operating system: {0}")]
+    Randomness(getrandom::Error),
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// The node's owner token and spending tokens. Agent tokens are stored separately. Clones share the same state.
+#[derive(Clone)]
+pub struct Tokens {
+    folder: PathBuf,
+    owner: TokenId,
+    spenders: Arc<Mutex<Spenders>>,
+}
+
+/// Generates a random token.
+pub(super) fn fresh() -> Result<String, TokenError> {
+    let mut bytes = [0; 24];
+    getrandom::fill(&mut bytes).map_err(TokenError::Randomness)?;
+    Ok(format!("m30k_{}", hex::encode(bytes)))
+}
+
+pub(super) fn id_of(token: &str) -> TokenId {
+    Hash::of(token.as_bytes())
+}
+
+impl Tokens {
+    /// Loads the tokens from `folder`. Creates a new owner token if none is stored, or if the stored one is for an API
+    /// address other than `api`.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if a token file cannot be read or written.
+    pub fn open(folder: &Path, api: SocketAddr) -> Result<Self, TokenError> {
+        let path = folder.join(OWNER_TOKEN_FILE);
+        let owner = match private_file::load::<Option<OwnerToken>>(&path)? {
+            Some(owner) if owner.api == api => owner,
+            _ => {
+                let owner = OwnerToken { api, token: fresh()? };
+                private_file::save(&path, &owner)?;
+                owner
+            }
+        };
+        let spenders = Arc::new(Mutex::new(private_file::load(&folder.join(FILE))?));
+        let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+        Ok(Self { folder, owner: id_of(&owner.token), spenders })
+    }
+
+    #[must_use]
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Returns whether `token` is the owner token.
+    #[must_use]
+    pub fn is_owner(&self, token: &str) -> bool {
+        id_of(token) == self.owner
+    }
+
+    /// Returns the id of `token` if it is a spending token.
+    #[must_use]
+    pub fn spender(&self, token: &str) -> Option<TokenId> {
+        Some(id_of(token)).filter(|id| self.spenders().contains_key(id))
+    }
+
+    /// Returns a spending token's name, limit and amount spent.
+    #[must_use]
+    pub fn row(&self, id: TokenId) -> Option<TokenRow> {
+        self.spenders().get(&id).copied()
+    }
+
+    /// Returns all spending tokens, sorted by name.
+    #[must_use]
+    pub fn rows(&self) -> Vec<TokenRow> {
+        let mut rows: Vec<TokenRow> = self.spenders().values().copied().collect();
+        rows.sort_by_key(|row| row.name);
+        rows
+    }
+
+    /// Creates a spending token and returns its secret.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if the name is taken, there are too many tokens, or the token cannot be saved.
+    pub fn create(&self, TokenRequest { name, limit_uftns }: TokenRequest) -> Result<String, TokenError> {
+        let token = fresh()?;
+        self.change(|spenders| {
+            if spenders.values().any(|row| row.name == name) {
+                return Err(TokenError::Taken(name));
+            }
+            spenders.insert(id_of(&token), TokenRow { name, limit_uftns, spent_uftns: Uftns::ZERO });
+            if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
+        })?;
+        Ok(token)
+    }
+
+    /// Revokes the spending token called `name`.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if the token is unknown or the change cannot be saved.
+    pub fn revoke(&self, name: AgentName) -> Result<(), TokenError> {
+        self.change(|spenders| {
+            let id = *spenders.iter().find(|(_, row)| row.name == name).ok_or(TokenError::Unknown)?.0;
+            spenders.remove(&id);
+            Ok(())
+        })
+    }
+
+    /// Deducts the maximum cost of a purchase from a token's remaining limit. Charging before the purchase ensures that
+    /// a crash cannot cause overspending.
+    ///
+    /// # Errors
+    /// Returns [`TokenError::Limit`] if the charge would exceed the token's limit.
+    pub fn charge(&self, id: TokenId, wanted: Uftns) -> Result<(), TokenError> {
+        self.change(|spenders| {
+            let row = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
+            let left = Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
+            let spent = row.spent_uftns.checked_add(wanted).filter(|_| wanted <= left);
+            row.spent_uftns = spent.ok_or(TokenError::Limit { name: row.name, wanted, left })?;
+            Ok(())
+        })
+    }
+
+    /// Refunds the unspent part of a charge.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if the token is unknown or the change cannot be saved.
+    pub fn refund(&self, id: TokenId, amount: Uftns) -> Result<(), TokenError> {
+        self.change(|spenders| {
+            let row = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
+            row.spent_uftns = Uftns(row.spent_uftns.0.saturating_sub(amount.0));
+            Ok(())
+        })
+    }
+
+    /// Applies a change. It takes effect only after it has been written to disk.
+    fn change(&self, change: impl FnOnce(&mut Spenders) -> Result<(), TokenError>) -> Result<(), TokenError> {
+        let mut spenders = self.spenders();
+        let mut changed = spenders.clone();
+        change(&mut changed)?;
+        private_file::save(&self.folder.join(FILE), &changed)?;
+        *spenders = changed;
+        Ok(())
+    }
+
+    fn spenders(&self) -> MutexGuard<'_, Spenders> {
+        self.spenders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_survives_restart_and_secret_is_not_stored() {
+        let (dir, name) = (tempfile::tempdir().unwrap(), "editor".parse().unwrap());
+        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+        let token = tokens.create(TokenRequest { name, limit_uftns: Uftns(10) }).unwrap();
+        let id = tokens.spender(&token).unwrap();
+        tokens.charge(id, Uftns(9)).unwrap();
+        tokens.refund(id, Uftns(2)).unwrap();
+        assert!(!std::fs::read_to_string(dir.path().join(FILE)).unwrap().contains(&token));
+        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+        assert!(matches!(tokens.charge(id, Uftns(4)), Err(TokenError::Limit { left: Uftns(3), .. })));
+        assert!(!tokens.is_owner(&token) && !tokens.is_owner(""));
+        tokens.revoke(name).unwrap();
+        assert_eq!(tokens.spender(&token), None);
+    }
+}

@@ -1,0 +1,188 @@
+//! Local storage for the checkpoints of this node's agents.
+//!
+//! A checkpoint is created when an agent is first attached. A missing checkpoint therefore always means that it was
+//! lost.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_api::agents::{CheckpointRow, LogRow};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
+use mesh30k_runtime::clock::wall_us;
+use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_types::agent_name::AgentName;
+use zeroize::Zeroizing;
+
+use super::encryption::{Content, files};
+use super::wire::EncryptedCheckpoint;
+
+/// The checkpoints of this node's agents, in memory and on disk.
+///
+/// Every write blocks until it is on disk. Clones share the same state.
+#[derive(Clone)]
+pub struct Checkpoints(Arc<Shared>);
+
+struct Shared {
+    folder: PathBuf,
+    key: Zeroizing<[u8; 32]>,
+    entries: Mutex<BTreeMap<AgentId, Entry>>,
+    /// Serialises disk writes. Readers never take this lock.
+    writing: Mutex<()>,
+}
+
+#[derive(Clone, Default)]
+struct Entry {
+    version: u64,
+    content: Arc<Content>,
+    /// The holders that have confirmed storing this version.
+    copies: Vec<NodeId>,
+}
+
+impl Checkpoints {
+    /// Loads the agent checkpoints in `folder`, skipping corrupt files.
+    #[must_use]
+    pub fn open(folder: PathBuf, key: Zeroizing<[u8; 32]>) -> Self {
+        let entries = files(&folder).filter_map(|(agent, _)| {
+            let sealed = EncryptedCheckpoint::read(&folder, agent)?;
+            let content = Arc::new(sealed.open(&key, agent)?);
+            Some((agent, Entry { version: sealed.version, content, copies: Vec::new() }))
+        });
+        let entries = Mutex::new(entries.collect());
+        Self(Arc::new(Shared { folder, key, entries, writing: Mutex::default() }))
+    }
+
+    /// Returns an agent's checkpoint, or `None` if it is lost.
+    pub fn content(&self, agent: AgentId) -> Option<Arc<Content>> {
+        self.entry(agent).map(|entry| entry.content)
+    }
+
+    pub fn rows(&self) -> Vec<CheckpointRow> {
+        let agents: Vec<AgentId> = self.entries().keys().copied().collect();
+        agents.into_iter().filter_map(|agent| self.row(agent)).collect()
+    }
+
+    pub(crate) fn row(&self, agent: AgentId) -> Option<CheckpointRow> {
+        let Entry { version, content, copies } = self.entry(agent)?;
+        let (state_bytes, state_hash) = (content.state.len() as u64, Hash::of(content.state.as_bytes()));
+        Some(CheckpointRow { agent, name: content.name, at: TimeMs(version / 1_000), state_bytes, state_hash, copies })
+    }
+
+    /// Assigns an agent id to `name`, with an empty state and log.
+    pub(crate) fn reset(&self, agent: AgentId, name: AgentName) -> Result<(), FileError> {
+        self.change(agent, |_| Some(Content { name: Some(name), ..Content::default() })).map(drop)
+    }
+
+    /// Saves `state` if the callback `may` returns `true`. The callback runs under the write lock. Returns whether the
+    /// state was saved.
+    pub(crate) fn set_state(&self, agent: AgentId, state: String, may: impl Fn() -> bool) -> Result<bool, FileError> {
+        self.change(agent, |old| {
+            old.filter(|_| may()).map(|old| Content { name: old.name, state, log: old.log.clone() })
+        })
+    }
+
+    /// Saves the agent's log in its checkpoint. Returns the encrypted checkpoint to replicate, and whether the file on
+    /// disk was damaged and had to be rewritten.
+    ///
+    /// Returns `None` if the checkpoint is lost.
+    pub(crate) fn save(
+        &self,
+        agent: AgentId,
+        log: Vec<LogRow>,
+    ) -> Result<Option<(EncryptedCheckpoint, bool)>, FileError> {
+        let _turn = self.turn();
+        let Some(entry) = self.entry(agent) else { return Ok(None) };
+        let file = EncryptedCheckpoint::read(&self.0.folder, agent).filter(|file| file.version == entry.version);
+        let is_damaged = file.is_none();
+        let sealed = if log.is_empty() || log == entry.content.log {
+            file.map_or_else(|| self.write(agent, entry.version, entry.content), Ok)?
+        } else {
+            self.write(agent, after(entry.version), Arc::new(Content { log, ..Content::clone(&entry.content) }))?
+        };
+        Ok(Some((sealed, is_damaged)))
+    }
+
+    /// Returns whether the log is saved and the checkpoint has at least `copies` replicas.
+    pub(crate) fn is_settled(&self, agent: AgentId, log: &[LogRow], copies: usize) -> bool {
+        self.entry(agent).is_some_and(|it| it.copies.len() >= copies && (log.is_empty() || it.content.log == log))
+    }
+
+    pub(crate) fn unseal(&self, agent: AgentId, copy: &EncryptedCheckpoint) -> Option<Content> {
+        copy.open(&self.0.key, agent)
+    }
+
+    /// Restores a lost checkpoint from a replica. Does nothing and returns `false` if a local checkpoint exists by now.
+    pub(crate) fn restore(&self, agent: AgentId, version: u64, content: Content) -> Result<bool, FileError> {
+        let _turn = self.turn();
+        if self.entry(agent).is_some() {
+            return Ok(false);
+        }
+        self.write(agent, after(version), Arc::new(content)).map(|_| true)
+    }
+
+    pub(crate) fn set_copies(&self, agent: AgentId, version: u64, copies: Vec<NodeId>) {
+        if let Some(entry) = self.entries().get_mut(&agent).filter(|entry| entry.version == version) {
+            entry.copies = copies;
+        }
+    }
+
+    fn change(
+        &self,
+        agent: AgentId,
+        make: impl FnOnce(Option<&Content>) -> Option<Content>,
+    ) -> Result<bool, FileError> {
+        let _turn = self.turn();
+        let old = self.entry(agent);
+        let Some(content) = make(old.as_ref().map(|old| &*old.content)) else { return Ok(false) };
+        self.write(agent, after(old.map_or(0, |old| old.version)), Arc::new(content)).map(|_| true)
+    }
+
+    fn write(&self, agent: AgentId, version: u64, content: Arc<Content>) -> Result<EncryptedCheckpoint, FileError> {
+        let path = self.0.folder.join(agent.to_string());
+        let sealed = EncryptedCheckpoint::seal(&self.0.key, agent, version, &content);
+        let sealed = sealed.map_err(|source| FileError::unwritten(&path, source))?;
+        private_file::replace(&path, &encode(&sealed))?;
+        self.entries().insert(agent, Entry { version, content, copies: Vec::new() });
+        Ok(sealed)
+    }
+
+    fn entry(&self, agent: AgentId) -> Option<Entry> {
+        self.entries().get(&agent).cloned()
+    }
+
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<AgentId, Entry>> {
+        self.0.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn turn(&self) -> MutexGuard<'_, ()> {
+        self.0.writing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn after(version: u64) -> u64 {
+    version.saturating_add(1).max(wall_us().unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_acknowledged_state_survives_restart() {
+        let (folder, agent) = (tempfile::tempdir().unwrap(), AgentId(7));
+        let open = || Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32]));
+        let own = open();
+        assert!(!own.set_state(agent, "while lost".to_owned(), || true).unwrap());
+        own.reset(agent, "poet".parse().unwrap()).unwrap();
+        assert!(own.set_state(agent, "kept".to_owned(), || true).unwrap());
+        assert!(!own.set_state(agent, "without a lease".to_owned(), || false).unwrap());
+        assert!(!own.restore(agent, 0, Content::default()).unwrap());
+        assert_eq!(open().content(agent).unwrap().state, "kept");
+
+        std::fs::write(folder.path().join("7"), "rot").unwrap();
+        assert_eq!(open().content(agent), None);
+        assert_eq!([(); 2].map(|()| own.save(agent, Vec::new()).unwrap().unwrap().1), [true, false]);
+        assert_eq!(open().content(agent).unwrap().state, "kept");
+    }
+}

@@ -1,0 +1,29 @@
+//! Types shared by all the crates that make up a node.
+//!
+//! This crate is the lowest layer of `node/`. It performs no I/O and depends only on `mesh30k-ledger`.
+//!
+//! - [`time`]: mesh time and an agent's local time as distinct types, so that they cannot be mixed up.
+//! - [`wire`]: the envelope of mesh messages, with hybrid logical clocks and duplicate detection.
+//! - [`command`]: operator commands that are signed for one chain, expire, and cannot be replayed.
+//! - [`agent_name`] and [`skill`]: how an attached agent is addressed, and which kind of work it accepts.
+//!
+//! A type belongs here only if two of those crates need it and neither owns it.
+#![cfg_attr(
+    test,
+    allow(
+        clippy::unwrap_used,
+        clippy::expect_used,
+        clippy::panic,
+        clippy::arithmetic_side_effects,
+        clippy::indexing_slicing
+    )
+)]
+#![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
+
+pub mod agent_name;
+pub mod command;
+pub mod skill;
+#[doc(hidden)]
+pub mod test_support;
+pub mod time;
+pub mod wire;

@@ -1,0 +1,313 @@
+//! Inbound connection limits by peer class. Part of the capacity is reserved for registered nodes, and validators have
+//! separate capacity.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use libp2p::core::Endpoint;
+use libp2p::core::transport::PortUse;
+use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished, ListenFailure};
+use libp2p::swarm::{
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+    dummy,
+};
+use libp2p::{Multiaddr, PeerId};
+
+use crate::address::ip_of;
+use crate::address_prefix::AddressPrefix;
+use crate::clock::{self, Instant};
+use crate::config::Limits;
+use crate::known_hosts::KnownHosts;
+use crate::remote::{PeerClass, PeerClassifier, Remote, is_limited_prefix};
+use crate::shares::{Pool, Shares};
+
+/// Per-prefix share. One address prefix may use `1 / PREFIX_SHARE_DIVISOR` of the concurrent handshakes. Its
+/// unregistered peers may use the same fraction of the inbound connections.
+const PREFIX_SHARE_DIVISOR: usize = 8;
+/// Maximum number of handshakes per minute from one address prefix. Each handshake costs CPU time.
+const HANDSHAKES_PER_MINUTE: usize = 240;
+/// Handshake rate limit for local addresses. It is higher because all nodes of a local testnet share it.
+const LOCAL_HANDSHAKES_PER_MINUTE: usize = 6_000;
+const MINUTE: Duration = Duration::from_secs(60);
+/// `1 / MEMBER_SHARE_DIVISOR` of the inbound connections is reserved for registered nodes.
+const MEMBER_SHARE_DIVISOR: usize = 4;
+
+/// Error returned when an inbound connection is denied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NoSlot {
+    #[error("too many handshakes, in total or from this address prefix")]
+    Handshakes,
+    #[error("inbound connection limit reached for this peer or its address prefix")]
+    Connections,
+}
+
+/// Tracks inbound handshakes and connections by origin.
+#[derive(Debug)]
+struct InboundSlots {
+    /// Maximum concurrent handshakes per peer class.
+    handshakes_max: usize,
+    shares: Shares,
+    handshakes: HashMap<ConnectionId, (PeerClass, AddressPrefix)>,
+    /// Start of the current one-minute rate-limit window.
+    minute: Option<Instant>,
+    of_minute: HashMap<(PeerClass, AddressPrefix), usize>,
+    connections: HashMap<ConnectionId, (PeerId, AddressPrefix)>,
+}
+
+impl InboundSlots {
+    fn new(limits: &Limits) -> Self {
+        let (inbound, handshakes) = (size(limits.inbound_max), size(limits.pending_inbound_max));
+        let of_unregistered = inbound.saturating_sub(inbound / MEMBER_SHARE_DIVISOR).max(1);
+        Self {
+            handshakes_max: handshakes,
+            // The per-peer limit is enforced separately, for both directions.
+            shares: Shares {
+                of_peer: usize::MAX,
+                of_prefix: (inbound / PREFIX_SHARE_DIVISOR).max(1),
+                of_unregistered,
+                of_all: inbound,
+            },
+            handshakes: HashMap::new(),
+            minute: None,
+            of_minute: HashMap::new(),
+            connections: HashMap::new(),
+        }
+    }
+
+    /// Admits a handshake from the general pool. If that pool is full, falls back to the pool reserved for the peer's
+    /// class. The `class` closure looks up the class by address.
+    fn on_handshake(
+        &mut self,
+        now: Instant,
+        id: ConnectionId,
+        prefix: AddressPrefix,
+        class: impl FnOnce() -> PeerClass,
+    ) -> Result<(), NoSlot> {
+        if self.minute.is_none_or(|since| now.saturating_duration_since(since) >= MINUTE) {
+            self.minute = Some(now);
+            self.of_minute.clear();
+        }
+        self.begin(id, PeerClass::Unregistered, prefix).or_else(|_| self.begin(id, class(), prefix))
+    }
+
+    fn begin(&mut self, id: ConnectionId, kept_for: PeerClass, prefix: AddressPrefix) -> Result<(), NoSlot> {
+        let (at_once_max, in_minute_max) = match (is_limited_prefix(prefix), kept_for) {
+            (false, _) => (usize::MAX, LOCAL_HANDSHAKES_PER_MINUTE),
+            // Allow only one concurrent handshake per prefix from this pool. An attacker can register many nodes
+            // cheaply, but cannot get many address prefixes.
+            (true, PeerClass::Member) => (1, HANDSHAKES_PER_MINUTE),
+            (true, _) => ((self.handshakes_max / PREFIX_SHARE_DIVISOR).max(1), HANDSHAKES_PER_MINUTE),
+        };
+        let alike = || self.handshakes.values().filter(|(class, _)| *class == kept_for);
+        if alike().count() >= self.handshakes_max || alike().filter(|(_, of)| *of == prefix).count() >= at_once_max {
+            return Err(NoSlot::Handshakes);
+        }
+        let in_minute = self.of_minute.entry((kept_for, prefix)).or_default();
+        if *in_minute >= in_minute_max {
+            return Err(NoSlot::Handshakes);
+        }
+        *in_minute = in_minute.saturating_add(1);
+        self.handshakes.insert(id, (kept_for, prefix));
+        Ok(())
+    }
+
+    /// Admits an established connection. All existing connections are reclassified first, because a peer may have
+    /// registered since it connected.
+    fn on_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        prefix: AddressPrefix,
+        classifier: &PeerClassifier,
+    ) -> Result<(), NoSlot> {
+        self.handshakes.remove(&id);
+        let mut pool = Pool::new(self.shares);
+        let remote = |peer, prefix| Remote { peer, prefix, class: classifier.of(&peer) };
+        self.connections.values().for_each(|(peer, prefix)| pool.add(&remote(*peer, *prefix), 1));
+        if !pool.take(&remote(peer, prefix), 1) {
+            return Err(NoSlot::Connections);
+        }
+        self.connections.insert(id, (peer, prefix));
+        Ok(())
+    }
+
+    fn on_end(&mut self, id: &ConnectionId) {
+        self.handshakes.remove(id);
+        self.connections.remove(id);
+    }
+}
+
+fn size(limit: u32) -> usize {
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+/// A network behaviour that denies inbound connections over the limits.
+pub(crate) struct Behaviour {
+    inbound_slots: InboundSlots,
+    hosts: KnownHosts,
+    classifier: PeerClassifier,
+}
+
+impl Behaviour {
+    pub(crate) fn new(limits: &Limits, classifier: PeerClassifier) -> Self {
+        Self { inbound_slots: InboundSlots::new(limits), hosts: KnownHosts::default(), classifier }
+    }
+
+    /// Records a peer's IP address. Handshakes from that address can then use the capacity reserved for the peer's
+    /// class.
+    pub(crate) fn expect_from(&mut self, peer: PeerId, address: &Multiaddr) {
+        if let Some(host) = ip_of(address) {
+            self.hosts.note(peer, host, &self.classifier);
+        }
+    }
+}
+
+impl NetworkBehaviour for Behaviour {
+    type ConnectionHandler = dummy::ConnectionHandler;
+    type ToSwarm = Infallible;
+
+    fn handle_pending_inbound_connection(
+        &mut self,
+        id: ConnectionId,
+        _: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<(), ConnectionDenied> {
+        let class = || ip_of(remote).map_or(PeerClass::Unregistered, |host| self.hosts.class(host, &self.classifier));
+        self.inbound_slots
+            .on_handshake(clock::now(), id, AddressPrefix::of(remote), class)
+            .map_err(ConnectionDenied::new)
+    }
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        _: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inbound_slots
+            .on_connection(id, peer, AddressPrefix::of(remote), &self.classifier)
+            .map_err(ConnectionDenied::new)?;
+        Ok(dummy::ConnectionHandler)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        _: ConnectionId,
+        _: PeerId,
+        _: &Multiaddr,
+        _: Endpoint,
+        _: PortUse,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        Ok(dummy::ConnectionHandler)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        // Also record the address on close, because the peer may have registered since it connected.
+        if let FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, endpoint, .. })
+        | FromSwarm::ConnectionClosed(ConnectionClosed { peer_id, endpoint, .. }) = event
+            && !endpoint.is_relayed()
+            && self.classifier.of(&peer_id) > PeerClass::Unregistered
+        {
+            self.expect_from(peer_id, endpoint.get_remote_address());
+        }
+        match event {
+            FromSwarm::ConnectionClosed(ConnectionClosed { connection_id, .. })
+            | FromSwarm::ListenFailure(ListenFailure { connection_id, .. }) => {
+                self.inbound_slots.on_end(&connection_id)
+            }
+            _ => {}
+        }
+    }
+
+    fn on_connection_handler_event(&mut self, _: PeerId, _: ConnectionId, event: THandlerOutEvent<Self>) {
+        match event {}
+    }
+
+    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::{Arc, Mutex};
+
+    use super::*;
+
+    /// Returns a mutable set of registered peers and a classifier that reads it.
+    fn registered() -> (Arc<Mutex<BTreeSet<PeerId>>>, PeerClassifier) {
+        let members: Arc<Mutex<BTreeSet<PeerId>>> = Arc::default();
+        let known = Arc::clone(&members);
+        let is_known = move |peer: &PeerId| known.lock().unwrap().contains(peer);
+        (
+            members,
+            PeerClassifier::new(move |peer| if is_known(peer) { PeerClass::Member } else { PeerClass::Unregistered }),
+        )
+    }
+
+    #[test]
+    fn unregistered_peers_are_limited_per_prefix_and_overall() {
+        let (members, classifier) = registered();
+        let mut inbound_slots =
+            InboundSlots::new(&Limits { inbound_max: 48, pending_inbound_max: 64, ..Limits::default() });
+        let mut ids = (0..).map(ConnectionId::new_unchecked);
+        let mut connect = |peer, range| {
+            let id = ids.next().unwrap();
+            inbound_slots.on_handshake(clock::now(), id, AddressPrefix::V4([range; 3]), PeerClass::default).unwrap();
+            inbound_slots.on_connection(id, peer, AddressPrefix::V4([range; 3]), &classifier).is_ok()
+        };
+        assert_eq!((0..99).filter(|_| connect(PeerId::random(), 1)).count(), 6);
+        assert_eq!((2..99).filter(|range| connect(PeerId::random(), *range)).count(), 30);
+        let member = PeerId::random();
+        members.lock().unwrap().insert(member);
+        assert!(connect(member, 1), "a place was kept");
+        // When a connected peer registers, it no longer counts towards the limit for unregistered peers.
+        let late = PeerId::random();
+        assert!(!connect(late, 200));
+        let first = inbound_slots.connections.values().next().unwrap().0;
+        members.lock().unwrap().insert(first);
+        let id = ConnectionId::new_unchecked(10_000);
+        assert!(inbound_slots.on_connection(id, late, AddressPrefix::V4([200; 3]), &classifier).is_ok());
+    }
+
+    #[test]
+    fn limits_handshake_concurrency_and_rate_per_prefix() {
+        let mut inbound_slots = InboundSlots::new(&Limits { pending_inbound_max: 32, ..Limits::default() });
+        let (t, one, other) = (clock::now(), AddressPrefix::V4([1; 3]), AddressPrefix::V4([2; 3]));
+        let mut begin = |id, at, prefix| {
+            inbound_slots.on_handshake(at, ConnectionId::new_unchecked(id), prefix, PeerClass::default).is_ok()
+        };
+        assert_eq!((0..32).filter(|id| begin(*id, t, one)).count(), 4);
+        assert!(begin(40, t, other));
+        assert!((50..70).all(|id| begin(id, t, AddressPrefix::Other)), "this machine is no range");
+        let mut quick = |at| {
+            let mut begun = 0;
+            while inbound_slots.on_handshake(at, ConnectionId::new_unchecked(1_000), other, PeerClass::default).is_ok()
+            {
+                inbound_slots.on_end(&ConnectionId::new_unchecked(1_000));
+                begun += 1;
+            }
+            begun
+        };
+        assert_eq!((quick(t), quick(t + MINUTE)), (HANDSHAKES_PER_MINUTE - 1, HANDSHAKES_PER_MINUTE));
+    }
+
+    #[test]
+    fn handshake_flood_cannot_block_members_or_validators() {
+        let mut inbound_slots = InboundSlots::new(&Limits { pending_inbound_max: 64, ..Limits::default() });
+        let mut ids = (0..).map(ConnectionId::new_unchecked);
+        let mut flood = |ranges: std::ops::Range<u8>, class| {
+            let tries = ranges.flat_map(|range| [AddressPrefix::V4([10, 0, range]); 20]);
+            tries
+                .filter(|from| inbound_slots.on_handshake(clock::now(), ids.next().unwrap(), *from, || class).is_ok())
+                .count()
+        };
+        assert_eq!((flood(0..8, PeerClass::Unregistered), flood(8..200, PeerClass::Unregistered)), (64, 0));
+        assert_eq!((flood(0..8, PeerClass::Member), flood(8..200, PeerClass::Member)), (8, 56));
+        assert_eq!(flood(0..1, PeerClass::Validator), 8, "even from the attackers' range");
+    }
+}

@@ -1,0 +1,180 @@
+//! Rate and concurrency limits per message kind.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::clock::{self, Instant};
+use crate::counters::locked;
+use crate::remote::{PeerClass, Remote};
+use crate::shares::{Pool, Shares};
+
+/// The limit for all unregistered peers of one address prefix, as a multiple of the per-peer limit.
+const PREFIX_MULTIPLIER: usize = 4;
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The rate and concurrency limit for one kind of message.
+///
+/// The values apply per peer, and a validator gets four times as much. Each address prefix (IPv4 /24 or IPv6 /48) also
+/// has combined limits. Its unregistered peers share four times the per-peer limit, and its registered nodes share
+/// sixteen times the per-peer limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RateLimit {
+    /// Unique name of the message kind.
+    pub name: &'static str,
+    /// The minimum peer class that may send this kind.
+    pub from: PeerClass,
+    /// Maximum number of messages per minute from one peer.
+    pub per_minute: usize,
+    /// Maximum concurrent requests per peer.
+    pub at_once: usize,
+}
+
+/// Error returned when a rate limit rejects a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RateLimitError {
+    /// The peer's class is too low for this kind of message.
+    #[error("{name}: only {from} may send this request")]
+    PeerClass { name: &'static str, from: PeerClass },
+    /// The per-minute rate limit was exceeded.
+    #[error(
+        "{name}: rate limit exceeded ({per_minute} per minute per peer, with a higher limit per address \
+         prefix); try again in a minute"
+    )]
+    Rate { name: &'static str, per_minute: usize },
+    /// The concurrency limit was exceeded.
+    #[error(
+        "{name}: too many concurrent requests ({at_once} per peer, with a higher limit per address prefix); \
+         wait for a response"
+    )]
+    Concurrency { name: &'static str, at_once: usize },
+}
+
+#[derive(Debug)]
+struct Use {
+    in_work: Pool,
+    of_minute: Pool,
+}
+
+impl Use {
+    fn new(rate_limit: &RateLimit) -> Self {
+        Self { in_work: pool(rate_limit.at_once), of_minute: pool(rate_limit.per_minute) }
+    }
+}
+
+fn pool(of_peer: usize) -> Pool {
+    let of_prefix = of_peer.saturating_mul(PREFIX_MULTIPLIER);
+    Pool::new(Shares { of_peer, of_prefix, of_unregistered: usize::MAX, of_all: usize::MAX })
+}
+
+/// Usage in the current one-minute window, and requests in progress.
+#[derive(Debug, Default)]
+struct Uses {
+    since: Option<Instant>,
+    by_name: HashMap<&'static str, Use>,
+}
+
+impl Uses {
+    fn admit(&mut self, now: Instant, rate_limit: &RateLimit, remote: &Remote) -> Result<(), RateLimitError> {
+        let &RateLimit { name, from, per_minute, at_once } = rate_limit;
+        if remote.class < from {
+            return Err(RateLimitError::PeerClass { name, from });
+        }
+        if self.since.is_none_or(|since| now.saturating_duration_since(since) >= MINUTE) {
+            self.since = Some(now);
+            // Clearing the window also drops the entries of disconnected peers.
+            self.by_name.values_mut().for_each(|one| one.of_minute.clear());
+        }
+        let one = self.by_name.entry(name).or_insert_with(|| Use::new(rate_limit));
+        if !one.in_work.take(remote, 1) {
+            return Err(RateLimitError::Concurrency { name, at_once });
+        }
+        if !one.of_minute.take(remote, 1) {
+            one.in_work.give_back(remote, 1);
+            return Err(RateLimitError::Rate { name, per_minute });
+        }
+        Ok(())
+    }
+
+    fn done(&mut self, name: &'static str, remote: &Remote) {
+        if let Some(one) = self.by_name.get_mut(name) {
+            one.in_work.give_back(remote, 1);
+        }
+    }
+}
+
+/// The rate limiter of a node. Clones share its state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RateLimits(Arc<Mutex<Uses>>);
+
+impl RateLimits {
+    pub(crate) fn admit(&self, rate_limit: &RateLimit, remote: Remote) -> Result<Permit, RateLimitError> {
+        locked(&self.0).admit(clock::now(), rate_limit, &remote)?;
+        Ok(Permit { rate_limits: self.clone(), name: rate_limit.name, remote })
+    }
+}
+
+/// A permit to process one message. Dropping it releases the concurrency slot.
+#[derive(Debug)]
+#[must_use = "dropping the permit releases the concurrency slot"]
+pub struct Permit {
+    rate_limits: RateLimits,
+    name: &'static str,
+    remote: Remote,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        locked(&self.rate_limits.0).done(self.name, &self.remote);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::address_prefix::AddressPrefix;
+    use libp2p::PeerId;
+
+    const RATE_LIMIT: RateLimit = RateLimit { name: "test", from: PeerClass::Unregistered, per_minute: 5, at_once: 2 };
+
+    fn unregistered(range: u8) -> Remote {
+        Remote { peer: PeerId::random(), prefix: AddressPrefix::V4([range; 3]), class: PeerClass::Unregistered }
+    }
+
+    #[test]
+    fn limits_rate_and_concurrency_per_peer_and_prefix() {
+        let (mut uses, t, peer) = (Uses::default(), clock::now(), unregistered(1));
+        let mut ask = |at: Duration, remote: &Remote, is_done: bool| {
+            let asked = uses.admit(t + at, &RATE_LIMIT, remote);
+            if asked.is_ok() && is_done {
+                uses.done("test", remote);
+            }
+            asked
+        };
+        let (soon, next) = (Duration::ZERO, MINUTE);
+        assert_eq!([(); 3].map(|()| ask(soon, &peer, false).is_ok()), [true, true, false]);
+        assert!(matches!(ask(soon, &peer, false), Err(RateLimitError::Concurrency { at_once: 2, .. })));
+        let other = unregistered(2);
+        assert_eq!((0..9).filter(|_| ask(soon, &other, true).is_ok()).count(), 5);
+        assert!(matches!(ask(soon, &other, true), Err(RateLimitError::Rate { per_minute: 5, .. })));
+        assert_eq!(
+            (0..99).filter(|_| ask(soon, &unregistered(2), true).is_ok()).count(),
+            15,
+            "20 of one address range"
+        );
+        assert!(ask(next, &other, true).is_ok());
+        assert!(matches!(ask(next, &peer, true), Err(RateLimitError::Concurrency { .. })), "a minute ends no work");
+    }
+
+    #[test]
+    fn member_only_limit_rejects_unregistered_peers() {
+        let (rate_limit, rate_limits) = (RateLimit { from: PeerClass::Member, ..RATE_LIMIT }, RateLimits::default());
+        let refused = rate_limits.admit(&rate_limit, unregistered(1)).unwrap_err();
+        assert_eq!(refused.to_string(), "test: only registered nodes may send this request");
+        let member = Remote { class: PeerClass::Member, ..unregistered(1) };
+        let passes = [rate_limits.admit(&rate_limit, member), rate_limits.admit(&rate_limit, member)];
+        assert!(rate_limits.admit(&rate_limit, member).is_err());
+        drop(passes);
+        assert!(rate_limits.admit(&rate_limit, member).is_ok());
+    }
+}

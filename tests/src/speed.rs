@@ -1,0 +1,146 @@
+//! Time limits that tolerate machine stalls. A [stall witness](mesh30k_testnet::witness) detects the stalls.
+//!
+//! An attempt passes if it meets its limit. An attempt that exceeds the limit fails the test, unless a witness process
+//! woke late during the attempt. In that case the attempt is *void* (not counted), and the test repeats it:
+//!
+//! ```text
+//! let mut bound = SpeedBound::new("leader failover", Duration::from_secs(3));
+//! while bound.needs_attempt() {
+//!     mesh.kill(leader);
+//!     bound.measure(|| wait_until("a new leader", OUTCOME_TIMEOUT, ...));
+//!     mesh.restart(leader);
+//! }
+//! ```
+
+use std::sync::mpsc::{TryRecvError, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use mesh30k_runtime::clock::wall_us;
+use mesh30k_testnet::witness::{REPEATS_MAX, Witness, is_ci, is_stall};
+
+use crate::program::program;
+use crate::wait::Stopwatch;
+
+/// The interval at which the witness processes wake during an attempt, in microseconds.
+const TICK_US: i64 = 5_000;
+
+/// The result of one attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    /// The attempt met the time limit.
+    Met,
+    /// The attempt exceeded the time limit while the machine ran normally.
+    Missed,
+    /// The attempt exceeded the time limit while the machine stalled, so it must be repeated.
+    Void,
+    /// The machine stalled again and the retry limit is reached, so the result is inconclusive.
+    NotJudged,
+}
+
+impl Attempt {
+    /// Classifies an attempt that took `took`. `voids` is the number of earlier attempts that were discarded because of
+    /// a stall.
+    #[must_use]
+    pub fn judge(took: Duration, bound: Duration, witness_late_us: i64, voids: usize) -> Self {
+        if took <= bound {
+            Self::Met
+        } else if !is_stall(witness_late_us) {
+            Self::Missed
+        } else if voids < REPEATS_MAX {
+            Self::Void
+        } else {
+            Self::NotJudged
+        }
+    }
+}
+
+/// A time limit for an action in a test.
+pub struct SpeedBound {
+    what: String,
+    bound: Duration,
+    witness: Witness,
+    voids: usize,
+    needs_attempt: bool,
+}
+
+impl SpeedBound {
+    /// Creates the time limit and starts the witness processes.
+    ///
+    /// # Panics
+    /// Panics if the processes cannot be started.
+    #[must_use]
+    pub fn new(what: &str, bound: Duration) -> Self {
+        let witness = Witness::per_cpu(&program()).expect("the stall witnesses start");
+        Self { what: what.to_owned(), bound, witness, voids: 0, needs_attempt: true }
+    }
+
+    /// Returns whether another attempt is needed: either none has run yet, or the last one was discarded because of a
+    /// stall.
+    #[must_use]
+    pub const fn needs_attempt(&self) -> bool {
+        self.needs_attempt
+    }
+
+    /// Runs `action` once and checks its run time against the limit.
+    ///
+    /// # Panics
+    /// Same as [`Self::judge`].
+    #[track_caller]
+    pub fn measure(&mut self, action: impl FnOnce()) {
+        let started = Stopwatch::start();
+        self.judge(|| {
+            action();
+            started.elapsed()
+        });
+    }
+
+    /// Runs `action` once and checks the duration that it returns against the limit.
+    ///
+    /// # Panics
+    /// Panics if the duration exceeds the limit and the machine did not stall. In CI, also panics if the machine
+    /// stalled and no repeats are left.
+    #[track_caller]
+    pub fn judge(&mut self, action: impl FnOnce() -> Duration) {
+        let (took, late_us) = watch(&mut self.witness, action);
+        let Self { what, bound, .. } = self;
+        let facts = format!("{what} took {took:.0?}, the bound is {bound:?}; a stall witness woke {late_us} us late");
+        let attempt = Attempt::judge(took, self.bound, late_us, self.voids);
+        self.needs_attempt = attempt == Attempt::Void;
+        match attempt {
+            Attempt::Met => {}
+            Attempt::Missed => panic!("too slow: {facts}"),
+            Attempt::Void => {
+                self.voids += 1;
+                eprintln!("TIMING VOID, repeating: {facts}");
+            }
+            Attempt::NotJudged => {
+                assert!(!is_ci(), "timing was not judged, the machine stalled in every attempt: {facts}");
+                eprintln!("TIMING NOT JUDGED, the machine stalled in every attempt: {facts}");
+            }
+        }
+    }
+}
+
+/// Runs `action` while watching for stalls. Returns its result and the largest wake-up delay of a witness process, in
+/// microseconds.
+fn watch<T>(witness: &mut Witness, action: impl FnOnce() -> T) -> (T, i64) {
+    let mut at_us = wall_us();
+    thread::scope(|scope| {
+        // Dropping the sender stops the watcher, even if `action` panics.
+        let (running, stop) = sync_channel::<()>(0);
+        let watcher = scope.spawn(move || {
+            let mut worst_us = 0;
+            loop {
+                at_us += TICK_US;
+                worst_us = witness.worst_delay_us(at_us).expect("the stall witnesses answer").max(worst_us);
+                if stop.try_recv() == Err(TryRecvError::Disconnected) {
+                    return worst_us;
+                }
+            }
+        });
+        let result = action();
+        drop(running);
+        (result, watcher.join().expect("the watcher thread does not panic"))
+    })
+}

@@ -1,0 +1,104 @@
+//! Browser tests of the dashboard against meshes of real processes. The browser scripts are in `tests/page`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use mesh30k_arrival_core::event::Strategy;
+use mesh30k_client::ApiClient;
+use mesh30k_client::events::{self, EventRequest};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_testnet::layout::OPERATOR;
+use mesh30k_tests::cli::Shell;
+use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
+use mesh30k_tests::program::program;
+
+/// The interval over which an idle node's CPU time is measured.
+const WINDOW: Duration = Duration::from_secs(10);
+
+#[test]
+fn api_change_fails_dashboard_type_check() {
+    let Some(mut script) = script("types.test.js") else { return };
+    assert!(script.status().unwrap().success());
+}
+
+#[test]
+fn dashboard_works_and_survives_node_restart() {
+    let Some(script) = script("live.test.js") else { return };
+    drive(script, TestMesh::start_with(2, 1, 24, |layout| layout.use_defaults(&[Parameter::VotingMs]).unwrap()));
+}
+
+#[test]
+fn two_operators_cosign_through_dashboard() {
+    let Some(script) = script("operators.test.js") else { return };
+    let mesh = TestMesh::start_with(1, 1, 5, |layout| {
+        let second = layout.unlock("alice").unwrap().public();
+        layout.genesis.operators.keys.push(second);
+        layout.genesis.operators.threshold = 2;
+        layout.use_defaults(&[]).unwrap();
+    });
+    drive(script, mesh);
+}
+
+#[test]
+#[ignore = "five minutes on a quiet machine: `make soak ARGS=dashboard::`; see STREAM_NODES, STREAM_AGENTS, STREAM_ROUNDS"]
+fn live_stream_costs_little_cpu_and_precision() {
+    let number = |name: &str, default: u32| env::var(name).map_or(default, |text| text.parse().unwrap());
+    let mut mesh = TestMesh::start(number("STREAM_NODES", 8) as usize, 1, number("STREAM_AGENTS", 600));
+    let (home, rounds) = (tempfile::tempdir().unwrap(), number("STREAM_ROUNDS", 10));
+    let curl = format!("exec curl --silent --no-buffer --noproxy '*' {}/v1/live", mesh.node(1).api_url());
+    let (mut closed, mut open) = (Cost::default(), Cost::default());
+    for _ in 0..rounds {
+        closed.add(&mut mesh, rounds);
+        let reader = Shell::new(home.path()).paste("curl", &curl);
+        reader.wait_for("event: mesh");
+        open.add(&mut mesh, rounds);
+    }
+    eprintln!("without a stream {closed:.2?}\nwith one         {open:.2?}");
+    assert!(open.core_percent - closed.core_percent <= 2.0 && closed.arrived_percent - open.arrived_percent <= 1.0);
+}
+
+/// Means over all rounds of node 1's CPU usage and of the on-time rate. An agent is on time if it acts within 10 ms of
+/// the target time.
+#[derive(Debug, Default)]
+struct Cost {
+    core_percent: f64,
+    arrived_percent: f64,
+}
+
+impl Cost {
+    fn add(&mut self, mesh: &mut TestMesh, rounds: u32) {
+        let before = centiseconds(mesh.pid(1));
+        thread::sleep(WINDOW);
+        self.core_percent += (centiseconds(mesh.pid(1)) - before) / WINDOW.as_secs_f64() / f64::from(rounds);
+        let nodes: Vec<ApiClient> = mesh.numbers().into_iter().map(|number| mesh.api(number)).collect();
+        let order = EventRequest::cascade(Strategy::Hold);
+        let (started, report) = events::run(&mesh.wallet(OPERATOR, 1), &order, RETURN_MAX).unwrap();
+        let releases = events::truth(&nodes, started.id).unwrap().unwrap();
+        let within = releases.iter().filter(|row| row.error_us.abs() <= 10_000).count();
+        self.arrived_percent += 100.0 * within as f64 / report.enrolled as f64 / f64::from(rounds);
+    }
+}
+
+/// Returns the user plus system CPU time of a process.
+fn centiseconds(pid: u32) -> f64 {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<f64>().unwrap()).sum()
+}
+
+fn script(name: &str) -> Option<Command> {
+    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")));
+    if !cache.is_some_and(|cache| cache.join("mesh30k/browser/complete").is_file()) {
+        eprintln!("NOT TESTED: the dashboard; Chromium or Playwright is not installed (run .tools/browser.sh)");
+        return None;
+    }
+    let mut command = Command::new("node");
+    command.arg("--test-reporter=spec").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("page").join(name));
+    Some(command)
+}
+
+fn drive(mut script: Command, mut mesh: TestMesh) {
+    let status = script.arg(program()).arg(&mesh.layout().dir).arg(mesh.pid(1).to_string()).status().unwrap();
+    assert!(status.success(), "{script:?} failed; its report is above");
+}

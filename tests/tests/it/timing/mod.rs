@@ -1,0 +1,3 @@
+//! Tests that check elapsed time. They must not run in parallel with other tests.
+
+mod suspended_node;

@@ -1,0 +1,74 @@
+//! Event commands do not wait for a node that is suspended with SIGSTOP.
+
+use std::fs;
+use std::time::Duration;
+
+use mesh30k_config::datadir;
+use mesh30k_config::running::{RunningNode, RunningTestnet};
+use mesh30k_tests::cli::Shell;
+use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
+use mesh30k_tests::speed::SpeedBound;
+use mesh30k_tests::wait::wait_until;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+const COMMAND_MAX: Duration = Duration::from_secs(3);
+
+/// Node 1 is the CLI's first choice and the source of mesh time, so the CLI also has to fail over.
+#[test]
+fn events_do_not_wait_for_first_node() {
+    run_events_while_suspended(1);
+}
+
+#[test]
+fn events_do_not_wait_for_another_node() {
+    run_events_while_suspended(4);
+}
+
+/// Each case needs a new mesh. A node that was suspended and resumed is predicted to be slow for a while, which
+/// lengthens the lead time of later events.
+fn run_events_while_suspended(number: u32) {
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(5, 4, 300);
+    // The CLI must find the mesh as a local testnet, because only then does it contact every node.
+    let _lock = datadir::lock(home.path()).unwrap();
+    announce(&mesh, home.path());
+    let shell = Shell::new(home.path());
+    wait_until("a cascade that reaches its quorum", RETURN_MAX, || {
+        let answer = shell.run(&["event", "cascade", "--json"]);
+        let output: Value = serde_json::from_str(&answer.stdout).map_err(|_| format!("{answer:?}"))?;
+        if output["report"]["quorum"] == "PROCEED" { Ok(()) } else { Err(output.to_string()) }
+    });
+
+    let pid = Pid::from_raw(i32::try_from(mesh.pid(number)).unwrap()).unwrap();
+    kill_process(pid, Signal::STOP).unwrap();
+    // The first command runs before any node has noticed. A degraded mesh still accepts priority 3.
+    for command in ["event cascade --priority 3", "event broadcast hello --priority 3"] {
+        let mut bound = SpeedBound::new(command, COMMAND_MAX);
+        while bound.needs_attempt() {
+            bound.measure(|| {
+                shell.run_ok(command);
+            });
+        }
+    }
+    let answer = shell.run(&["event", "cascade", "--api", &mesh.node(number).api_url()]);
+    assert!(answer.code == Some(3) && answer.stderr.contains("did not answer within 3 s"), "{answer:?}");
+    kill_process(pid, Signal::CONT).unwrap();
+}
+
+/// Writes the testnet discovery file, as `testnet up` does. It names this process as the supervisor.
+fn announce(mesh: &TestMesh, home: &std::path::Path) {
+    let node = |number| RunningNode { name: mesh.node(number).name.clone(), api: mesh.node(number).api_url(), pid: 0 };
+    let (nodes, layout) = (mesh.numbers().into_iter().map(node).collect(), mesh.layout());
+    let testnet = RunningTestnet {
+        pid: std::process::id(),
+        dir: home.to_owned(),
+        api: mesh.node(1).api_url(),
+        keys: layout.keys_dir(),
+        passphrase_file: layout.passphrase_file(),
+        genesis: layout.genesis_file(),
+        nodes,
+    };
+    fs::create_dir_all(home.join("data/mesh30k")).unwrap();
+    fs::write(home.join("data/mesh30k/testnet.json"), serde_json::to_vec(&testnet).unwrap()).unwrap();
+}
