@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 umask 022
 
-archive_bytes_max=20000000
+archive_bytes_max=26000000
 here=.tools/release out=target/publish stage=target/dist/stage program=target/dist/mesh30k
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 name=mesh30k-$version-$(uname -m)-linux

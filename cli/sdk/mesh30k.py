@@ -12,6 +12,7 @@ This file needs only the standard library. MESH30K_API selects the node. The
 default is the local testnet's first node, or else the joined node.
 """
 
+import base64
 import http.client
 import json
 import os
@@ -26,6 +27,8 @@ LEASE_MS = 15_000
 BEAT_EVERY_S = 0.5
 RETRY_PAUSE_S = 0.5
 EFFECT_LATE_MAX_S = 1
+OUTPUT_BYTES_MAX = 2 << 20
+ESCAPED_BYTES_MAX = 3 << 20
 _UNREACHABLE = (OSError, http.client.HTTPException)
 
 
@@ -38,11 +41,12 @@ class Refused(Exception):
 
 
 class Fail(Exception):
-    """Raise this to fail a job with a reason. With retry, another agent is tried."""
+    """Raise this to fail a job with a reason. With retry, another agent is tried.
+    An exit_code from 1 to 255 becomes the exit code of `mesh30k task run`."""
 
-    def __init__(self, reason, retry=False):
+    def __init__(self, reason, retry=False, exit_code=None):
         super().__init__(reason)
-        self.retry = retry
+        self.retry, self.exit_code = retry, exit_code or None
 
 
 class Job:
@@ -50,7 +54,9 @@ class Job:
 
     def __init__(self, offer, post):
         self.lease, self.key = offer["lease"], offer["key"]
-        self.kind, self.input = offer["kind"], offer["input"]
+        self.kind = offer["kind"]
+        #: The input as bytes.
+        self.data = _unpack(offer, "input")
         #: The last state passed to `save`, even by an earlier process; initially "".
         self.state = offer["state"]
         #: For events: {"id": ..., "at_us": T by this machine's clock}.
@@ -60,6 +66,14 @@ class Job:
         #: Set when the job is cancelled or reassigned to another agent.
         self.stopped = threading.Event()
         self._log, self._post = [], post
+
+    @property
+    def input(self):
+        """The input as text. Raises Fail if it is not UTF-8."""
+        try:
+            return self.data.decode()
+        except UnicodeDecodeError:
+            raise Fail("this agent accepts only UTF-8 text as input") from None
 
     def save(self, state):
         """Saves a string of at most 1 MiB. It is on disk when this returns."""
@@ -77,15 +91,17 @@ class Job:
 
 
 class Agent:
-    """A function from a Job to a string, with its skill, price and slot count."""
+    """A function from a Job to str or bytes, with its skill, price and slot count.
+    `allow` says who may call it: "anyone", "owner", an account, or a list."""
 
     def __init__(self, name, function, skill="run", price="0.01", slots=1,
-                 energy="grid"):
+                 energy="grid", allow="anyone"):
         self.name, self._function = name, function
         self._declaration = {
             "name": name, "skill": skill, "slots": slots, "energy": energy,
             "price_uftns": int(Decimal(str(price)) * 1_000_000),
             "lease_ms": LEASE_MS,
+            "allow": [allow] if isinstance(allow, str) else list(allow),
         }
         self._node = self._owner = self._token = None
         self._detached = threading.Event()
@@ -107,7 +123,8 @@ class Agent:
             self._token = attached["token"]
             for _ in range(self._declaration["slots"]):
                 threading.Thread(target=self._serve, daemon=True).start()
-            print(f"{self.name} is agent {attached['agent']}", flush=True)
+            print(f"{self.name}@{attached['owner']} is agent {attached['agent']}",
+                  flush=True)
             self._wait_listed(attached["agent"])
             if trial is not None:
                 self._try(trial)
@@ -141,7 +158,8 @@ class Agent:
         done = self._as_owner(f"/v1/agents/{self.name}/trial", {"input": text})
         price = Decimal(done["price_uftns"]) / 1_000_000
         print(f"  trial    {text[:66]}")
-        print(f"  answer   {' '.join(done['output'].split())[:66]}")
+        answer = _unpack(done, "output").decode(errors="replace")
+        print(f"  answer   {' '.join(answer.split())[:66]}")
         print(f"  price    {price} FTNS for {done['wall_us'] / 1000:.1f} ms,"
               " not charged")
 
@@ -194,10 +212,10 @@ class Agent:
     def _work(self, job):
         try:
             output, effect = self._answer(job)
-            text = output if isinstance(output, str) else json.dumps(output)
-            verb, body = "done", {"output": text, "usage": job.usage}
+            verb, body = "done", {**_pack(output), "usage": job.usage}
         except Fail as failure:
-            verb, body = "fail", {"reason": str(failure), "retry": failure.retry}
+            verb, body = "fail", {"reason": str(failure), "retry": failure.retry,
+                                  "exit_code": failure.exit_code}
         except (Exception, SystemExit) as error:
             # The traceback goes to the owner only, not to the requester.
             # It may quote untrusted input, so strip control characters.
@@ -266,6 +284,24 @@ class Agent:
 def agent(name, **terms):
     """Decorator that turns a function into an Agent; `terms` are passed to Agent."""
     return lambda function: Agent(name, function, **terms)
+
+
+def _pack(output):
+    """Returns the JSON field for an output: text if it fits, and otherwise Base64."""
+    if not isinstance(output, (str, bytes, bytearray)):
+        output = json.dumps(output)
+    data = output.encode() if isinstance(output, str) else output
+    if len(data) > OUTPUT_BYTES_MAX:
+        raise Fail(f"the output has {len(data)} bytes; the limit is {OUTPUT_BYTES_MAX}")
+    if isinstance(output, str) and len(json.dumps(output)) <= ESCAPED_BYTES_MAX:
+        return {"output": output}
+    return {"output_base64": base64.b64encode(data).decode()}
+
+
+def _unpack(body, field):
+    if field in body:
+        return body[field].encode()
+    return base64.b64decode(body[f"{field}_base64"])
 
 
 def _request(node, method, path, token="", body=None, timeout=30):

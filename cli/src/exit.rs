@@ -3,7 +3,6 @@
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
 use mesh30k_client::operations::OperationError;
-use mesh30k_client::tasks::TaskError;
 use mesh30k_client::wallet::WalletError;
 
 /// The documented exit codes. In addition, a crashed node exits with
@@ -19,17 +18,34 @@ pub(crate) enum ExitCode {
     Unreachable = 3,
     /// The node or the ledger refused the request.
     Refused = 4,
+    /// A command that exits with a program's code failed itself. `docker run` and `timeout` use the same code.
+    MeshFailed = 125,
+    /// 128 plus SIGINT.
+    Interrupted = 130,
+    /// 128 plus SIGPIPE.
+    ClosedStdout = 141,
 }
 
 /// Every exit code with its meaning, for the generated reference.
-pub(crate) const EXIT_CODES: [(i32, &str); 6] = [
+pub(crate) const EXIT_CODES: [(i32, &str); 9] = [
     (ExitCode::Done as i32, "success"),
     (ExitCode::Failed as i32, "the command failed"),
     (ExitCode::Usage as i32, "the arguments are invalid"),
     (ExitCode::Unreachable as i32, "no node is reachable"),
     (ExitCode::Refused as i32, "the node or the ledger refused the request"),
     (mesh30k_runtime::supervise::EXIT_CRITICAL_FAILURE, "the node crashed and can be restarted"),
+    (
+        ExitCode::MeshFailed as i32,
+        "`task run`, `wait`, `result` or `retry` failed; these commands otherwise exit with the program's code",
+    ),
+    (ExitCode::Interrupted as i32, "`task run` was interrupted and cancelled its task"),
+    (ExitCode::ClosedStdout as i32, "stdout was closed before a task's output ended"),
 ];
+
+/// Ends the process with this code. The command has already printed everything that it has to say.
+#[derive(Debug, thiserror::Error)]
+#[error("exit code {0}")]
+pub(crate) struct ProgramExit(pub(crate) u8);
 
 /// An error for arguments that parse but are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -72,25 +88,11 @@ impl ExitCode {
         if let Some(error) = cause.downcast_ref::<EventsError>() {
             return Self::of_event(error);
         }
-        match cause.downcast_ref::<OperationError>() {
-            Some(OperationError::Event(error)) => return Self::of_event(error),
-            Some(OperationError::Client(error)) => return Self::of_client(error),
-            Some(OperationError::Work(error)) => return Self::of_work(error),
-            Some(OperationError::NoMatchingAgent) => return Some(Self::Refused),
-            Some(OperationError::Pipeline(_)) => return Some(Self::Usage),
-            None => {}
-        }
-        cause.downcast_ref::<TaskError>().and_then(Self::of_work)
-    }
-
-    const fn of_work(error: &TaskError) -> Option<Self> {
-        match error {
-            TaskError::Client(error)
-            | TaskError::Part { source: error, .. }
-            | TaskError::Sealed { source: error, .. } => Self::of_client(error),
-            TaskError::Wallet(error) => Self::of_wallet(error),
-            TaskError::UnknownModule(_) | TaskError::TooFewLines { .. } | TaskError::Parts(_) => Some(Self::Usage),
-            TaskError::Answer { .. } | TaskError::Receipt { .. } => None,
+        match cause.downcast_ref::<OperationError>()? {
+            OperationError::Event(error) => Self::of_event(error),
+            OperationError::Client(error) => Self::of_client(error),
+            OperationError::NoMatchingAgent => Some(Self::Refused),
+            OperationError::Pipeline(_) => Some(Self::Usage),
         }
     }
 
@@ -106,7 +108,7 @@ impl ExitCode {
         match error {
             ClientError::Unreachable { .. } => Some(Self::Unreachable),
             ClientError::Refused(_) => Some(Self::Refused),
-            ClientError::Unexpected { .. } => None,
+            ClientError::Unexpected { .. } | ClientError::File { .. } => None,
         }
     }
 
@@ -114,7 +116,7 @@ impl ExitCode {
         match error {
             WalletError::Client(error) => Self::of_client(error),
             WalletError::Rejected { .. } => Some(Self::Refused),
-            WalletError::Chain(_) | WalletError::NotFinal { .. } => None,
+            WalletError::Chain(_) | WalletError::Randomness(_) | WalletError::NotFinal { .. } => None,
         }
     }
 }

@@ -6,8 +6,8 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up and run", &["join", "testnet", "node", "key", "network", "update"]),
     ("Monitor and diagnose", &["status", "top", "dashboard", "why", "doctor", "say", "mesh", "report", "log"]),
-    ("Run agents and tasks", &["agent", "task", "event", "mcp", "token"]),
-    ("Pay and trade", &["ledger", "market", "carbon", "contribution", "quota", "stake"]),
+    ("Run agents and tasks", &["agent", "task", "blob", "event", "mcp", "token"]),
+    ("Pay and trade", &["ledger", "market", "escrow", "carbon", "contribution", "quota", "stake"]),
     ("Govern and repair", &["gov", "freeze", "thaw", "heal", "breaker", "conflict"]),
     ("Shell and tool integration", &["completions", "manual", "openapi"]),
 ];

@@ -11,7 +11,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod bids;
-mod carbon_table;
 mod cmd;
 mod content;
 mod diagnosis;
@@ -44,8 +43,8 @@ use session::{Session, SessionArgs};
     name = "mesh30k",
     version,
     after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 no node reachable,\n4 refused by the node or \
-         the ledger, 5 the node crashed and can be restarted.\nTo get started, run `mesh30k testnet up`: it \
-         starts a local mesh and runs a demo."
+         the ledger, 5 the node crashed and can be restarted.\n`task run` exits with the program's code, or 125 if the \
+         mesh failed.\nTo get started, run `mesh30k testnet up`: it starts a local mesh and runs a demo."
 )]
 struct Cli {
     #[command(flatten)]
@@ -60,7 +59,7 @@ enum Command {
     Status(cmd::status::Status),
     /// Monitor the mesh and this node live in the terminal.
     Top(cmd::top::Top),
-    /// Explain why a node, task, payment or vote is stuck or late.
+    /// Explain why a node, payment or vote is stuck or late.
     #[command(subcommand)]
     Why(cmd::why::Why),
     /// Join a network and run a node, creating it if needed.
@@ -92,6 +91,9 @@ enum Command {
     /// Attach and manage agents: programs, models or people.
     #[command(subcommand)]
     Agent(cmd::agent::Agent),
+    /// Store, share and replicate files and directories.
+    #[command(subcommand)]
+    Blob(cmd::blob::Blob),
     /// Manage API tokens that can spend from the node's account.
     #[command(subcommand)]
     Token(cmd::token::Token),
@@ -116,6 +118,9 @@ enum Command {
     /// Buy and sell content and work, at a fixed price or by auction.
     #[command(subcommand)]
     Market(cmd::market::Market),
+    /// Lock money for a task in advance.
+    #[command(subcommand)]
+    Escrow(cmd::escrow::Escrow),
     /// Claim contribution rewards and show account reputation.
     #[command(subcommand)]
     Contribution(cmd::contribution::Contribution),
@@ -142,12 +147,16 @@ enum Command {
     Thaw(cmd::freeze::Thaw),
     /// Run automatic repairs and list what needs an operator.
     Heal(cmd::heal::Heal),
-    /// Run paid tasks on the mesh.
+    /// Run programs on the mesh and fetch their results.
     #[command(subcommand)]
     Task(cmd::task::Task),
 }
 
 fn main() -> std::process::ExitCode {
+    // The node starts this binary as its sandbox. The worker confines itself, so it must start before any thread.
+    if std::env::args_os().nth(1).is_some_and(|word| word == "sandbox-worker") {
+        mesh30k_sandbox::worker::main();
+    }
     let matches = help::grouped(Cli::command()).try_get_matches();
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
@@ -165,10 +174,13 @@ fn main() -> std::process::ExitCode {
     };
     match run(cli.command, cli.session.open()).and_then(|()| output::complete()) {
         Ok(()) => ExitCode::Done.into(),
-        Err(error) => {
-            output::note(format_args!("mesh30k: {}", output::sentence(&error)));
-            ExitCode::of(&error).into()
-        }
+        Err(error) => match error.downcast_ref::<exit::ProgramExit>() {
+            Some(exit::ProgramExit(code)) => std::process::ExitCode::from(*code),
+            None => {
+                output::error(&error);
+                ExitCode::of(&error).into()
+            }
+        },
     }
 }
 
@@ -189,6 +201,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Testnet(command) => command.run(&session),
         Command::Network(command) => command.run(&session),
         Command::Agent(command) => command.run(&session),
+        Command::Blob(command) => command.run(&session),
         Command::Token(command) => command.run(&session),
         Command::Mesh(command) => command.run(&session),
         Command::Event(command) => command.run(&session),
@@ -198,6 +211,7 @@ fn run(command: Command, session: Session) -> anyhow::Result<()> {
         Command::Ledger(command) => command.run(&session),
         Command::Carbon(command) => command.run(&session),
         Command::Market(command) => command.run(&session),
+        Command::Escrow(command) => command.run(&session),
         Command::Contribution(command) => command.run(&session),
         Command::Quota(command) => command.run(&session),
         Command::Stake(command) => command.run(&session),
@@ -271,7 +285,6 @@ mod tests {
         use mesh30k_client::ClientError;
         use mesh30k_client::events::EventsError;
         use mesh30k_client::operations::OperationError;
-        use mesh30k_client::tasks::TaskError;
         use mesh30k_client::wallet::WalletError;
         let problem = || Problem { kind: "refused".into(), title: "Refused".into(), status: 422, detail: "no".into() };
         let refused = || ClientError::Refused(problem());
@@ -283,8 +296,6 @@ mod tests {
         assert_eq!(code(EventsError::from(refused()).into()), ExitCode::Refused);
         assert_eq!(code(OperationError::from(EventsError::from(refused())).into()), ExitCode::Refused);
         assert_eq!(code(OperationError::from(unreachable()).into()), ExitCode::Unreachable);
-        assert_eq!(code(TaskError::from(WalletError::from(unreachable())).into()), ExitCode::Unreachable);
-        assert_eq!(code(TaskError::Part { part: 1, source: refused() }.into()), ExitCode::Refused);
         assert_eq!(code(exit::UsageError("x".into()).into()), ExitCode::Usage);
         assert_eq!(code(anyhow::anyhow!("other")), ExitCode::Failed);
     }

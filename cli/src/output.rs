@@ -27,6 +27,11 @@ pub(crate) fn note(text: impl std::fmt::Display) {
     mesh30k_terminal::note(&text.to_string());
 }
 
+/// Prints the error that ends a command to stderr.
+pub(crate) fn error(error: &anyhow::Error) {
+    note(format_args!("mesh30k: {}", sentence(error)));
+}
+
 /// Fails if any earlier write to stdout failed.
 pub(crate) fn complete() -> Result<()> {
     mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the output could not be written: {error}"))

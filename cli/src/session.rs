@@ -81,6 +81,16 @@ impl Session {
         Ok(self.client.get_or_init(|| client).clone())
     }
 
+    /// Returns an owner's client for the node that holds the user's tasks. Unlike [`Self::client`], it never
+    /// fails over to another testnet node, because no other node knows those tasks.
+    pub(crate) fn home_node(&self) -> Result<ApiClient> {
+        if let (None, Some(testnet), None) = (&self.args.api, &self.testnet, self.client.get()) {
+            let first = failover::responsive(&testnet.api)?;
+            self.client.get_or_init(|| first);
+        }
+        Ok(self.client()?.as_owner()?)
+    }
+
     /// Returns whether commands query a node other than the joined one.
     pub(crate) const fn uses_other_node(&self) -> bool {
         self.args.api.is_some() || self.testnet.is_some()

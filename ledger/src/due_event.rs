@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use crate::codec::encode;
 use crate::features::emission::Contribution;
 use crate::features::governance::ProposalStatus;
-use crate::features::pricing::Price;
 use crate::records::Due;
 use crate::rejection::Rejection;
 use crate::types::{AccountId, EscrowId, Hash, ProposalId, Scope, Uftns};
@@ -34,23 +33,6 @@ pub enum DueEvent {
         /// Number of payments remaining.
         left: u32,
     },
-    /// A dispute panel was randomly selected.
-    PanelDrawn {
-        escrow: EscrowId,
-        part: u32,
-        /// The selected reviewers. Fewer than three if not enough reviewers exist.
-        panel: Vec<AccountId>,
-    },
-    /// An undisputed claim was paid.
-    ClaimPaid {
-        escrow: EscrowId,
-        part: u32,
-        worker: AccountId,
-        /// The price breakdown, or `None` if the opener had already paid the part.
-        price: Option<Price>,
-    },
-    /// A disputed claim expired without a ruling.
-    ClaimLapsed { escrow: EscrowId, part: u32 },
     /// An auction ended.
     AuctionClosed {
         auction: Hash,

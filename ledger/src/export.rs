@@ -19,20 +19,20 @@ use crate::features::emergency::EmergencyRecord;
 use crate::features::emission::{
     ContributionRecord, EarningsRecord, EmissionRecord, PeriodRecord, RewardIntervalRecord,
 };
-use crate::features::escrow::{ClaimRecord, Escrow};
+use crate::features::escrow::{Escrow, MandateRecord};
 use crate::features::freeze::FreezeRecord;
 use crate::features::governance::{Proposal, RoleRecord, VoteRecord};
 use crate::features::grants::{GrantPeriod, GrantRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
 use crate::features::payments::ScheduleRecord;
-use crate::features::pricing::{CapabilityRecord, VolumeRecord};
+use crate::features::pricing::AllowanceRecord;
 use crate::features::purpose::PurposeRecord;
 use crate::features::quota::{QuotaDraw, QuotaOffer, QuotaRecord};
 use crate::features::reputation::ReputationRecord;
 use crate::features::staking::{BondRecord, JailRecord};
 use crate::features::topology::hardware::HardwareRecord;
 use crate::features::topology::{
-    AgentRecord, ClusterRecord, NodeRecord, SectorAttestationRecord, SectorRecord, Sponsorship,
+    AgentRecord, ClusterRecord, NodeRecord, RetiredHostKeys, SectorAttestationRecord, SectorRecord, Sponsorship,
 };
 use crate::features::upgrades::ProtocolRecord;
 use crate::features::validators::EpochRecord;
@@ -235,7 +235,7 @@ forms! {
     keyspace::REGIONS => "regions": Regions,
     keyspace::BASE_FEE => "base_fee": BaseFee,
     ScheduleRecord::PREFIX => "schedule": ScheduleRecord,
-    ClaimRecord::PREFIX => "claim": ClaimRecord,
+    MandateRecord::PREFIX => "mandate": MandateRecord,
     ContributionRecord::PREFIX => "contribution": ContributionRecord,
     EmissionRecord::KEY => "emission": EmissionRecord,
     PeriodRecord::PREFIX => "period": PeriodRecord,
@@ -261,8 +261,7 @@ forms! {
     keyspace::DUE => "due": (),
     Sponsorship::PREFIX => "sponsorship": Sponsorship,
     DividendRecord::PREFIX => "dividend": DividendRecord,
-    CapabilityRecord::PREFIX => "capability": CapabilityRecord,
-    VolumeRecord::PREFIX => "volume": VolumeRecord,
+    AllowanceRecord::PREFIX => "allowance": AllowanceRecord,
     QuotaRecord::PREFIX => "quota": QuotaRecord,
     QuotaOffer::PREFIX => "quota_offer": QuotaOffer,
     QuotaDraw::PREFIX => "quota_draw": QuotaDraw,
@@ -280,6 +279,7 @@ forms! {
     RoleRecord::PREFIX => "role": RoleRecord,
     FreezeRecord::PREFIX => "freeze": FreezeRecord,
     NodeRecord::PREFIX => "node": NodeRecord,
+    RetiredHostKeys::PREFIX => "retired_host_keys": RetiredHostKeys,
     HardwareRecord::PREFIX => "hardware": HardwareRecord,
     AgentRecord::PREFIX => "agent": AgentRecord,
     SectorRecord::PREFIX => "sector": SectorRecord,

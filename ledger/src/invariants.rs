@@ -4,7 +4,7 @@ use crate::features::auction::AuctionRecord;
 use crate::features::carbon::{CreditRecord, CreditTotals};
 use crate::features::content::ContentRecord;
 use crate::features::dividends::DividendRecord;
-use crate::features::escrow::{ClaimRecord, Escrow, EscrowStatus};
+use crate::features::escrow::{Escrow, EscrowStatus};
 use crate::features::governance::{Proposal, ProposalStatus};
 use crate::features::grants::GrantRecord;
 use crate::features::payments::ScheduleRecord;
@@ -213,7 +213,6 @@ const HOLDERS: &[&[u8]] = &[
     &[keyspace::ESCROWS],
     Proposal::PREFIX,
     ScheduleRecord::PREFIX,
-    ClaimRecord::PREFIX,
     ContentRecord::PREFIX,
     AuctionRecord::PREFIX,
     DividendRecord::PREFIX,
@@ -235,9 +234,6 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     if key.starts_with(ScheduleRecord::PREFIX) {
         let schedule: ScheduleRecord = decode_record(key, value)?;
         return Ok(locked(schedule.amount.0.saturating_mul(u64::from(schedule.left))));
-    }
-    if key.starts_with(ClaimRecord::PREFIX) {
-        return Ok(locked(decode_record::<ClaimRecord>(key, value)?.bond.0));
     }
     if key.starts_with(ContentRecord::PREFIX) {
         return Ok(locked(decode_record::<ContentRecord>(key, value)?.earned.0));

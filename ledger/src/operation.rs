@@ -79,7 +79,7 @@ macro_rules! operations {
 operations! {
     payments::transfer::Transfer(_), "transfer", 5 => Transferred;
     payments::transfer::BatchTransfer(batch), "batch transfer", (batch.transfers.len() as u64).saturating_mul(3);
-    escrow::open::EscrowOpen(_), "escrow open", 10 => EscrowOpened { escrow };
+    escrow::open::EscrowOpen(open), "escrow open", open.mandate.as_ref().map_or(0, escrow::Mandate::weight).saturating_add(10) => EscrowOpened { escrow };
     escrow::release::EscrowRelease(_), "escrow release", 30 => PartReleased;
     topology::register_host::RegisterHost(batch), "register host", (batch.agents.len() as u64).saturating_mul(15).saturating_add(30) => HostRegistered { node };
     governance::propose::Propose(_), "propose", 50 => Proposed { proposal };
@@ -96,9 +96,6 @@ operations! {
     carbon::credits::AttestSaving(_), "attest saving", 10 => SavingAttested;
     carbon::credits::TransferCredits(_), "transfer credits", 5 => CreditsTransferred;
     carbon::credits::RetireCredits(_), "retire credits", 5 => CreditsRetired;
-    escrow::claim::ClaimPart(_), "claim part", 40 => PartClaimed;
-    escrow::claim::DisputeClaim(_), "dispute claim", 20 => ClaimDisputed;
-    escrow::claim::RuleClaim(_), "rule claim", 40 => ClaimRuled;
     auction::operations::OpenAuction(_), "open auction", 20 => AuctionOpened { auction };
     auction::operations::SealBid(_), "seal bid", 20 => BidSealed;
     auction::operations::OpenBid(_), "open bid", 20 => BidOpened;
@@ -124,7 +121,6 @@ operations! {
     market::listing::WithdrawListing(_), "withdraw listing", 10 => ListingWithdrawn;
     market::listing::ReviewListing(_), "review listing", 10 => ListingReviewed;
     market::order::PlaceOrder(_), "place order", 20 => Ordered { order };
-    market::order::ClaimDelivery(_), "claim delivery", 40;
     market::order::AcceptDelivery(_), "accept delivery", 150 => DeliveryAccepted;
     market::order::RateOrder(_), "rate order", 10 => OrderRated;
     content::royalty::CollectRoyalties(_), "collect royalties", 150 => RoyaltiesCollected;
@@ -134,6 +130,8 @@ operations! {
     topology::addresses::ChangeAddresses(_), "change addresses", 10 => AddressesChanged;
     escrow::cancel::EscrowCancel(_), "escrow cancel", 10 => EscrowCancelled;
     upgrades::signal::SignalVersion(_), "signal version", 10 => VersionSignalled;
+    escrow::delegate::EscrowDelegate(_), "escrow delegate", 10 => EscrowDelegated;
+    escrow::false_receipt::ProveFalseReceipt(proof), "prove false receipt", (proof.attestations.len() as u64).saturating_mul(10).saturating_add(100);
 }
 
 impl Operation {

@@ -49,9 +49,9 @@ parameters! {
     /// Minimum fee per unit of transaction weight, in uFTNS. The actual fee rises when blocks exceed
     /// `target_block_weight`.
     BaseFee, "base_fee_uftns", 1, 0..=1_000_000;
-    /// Reference price of one unit of work (one million fuel), in uFTNS. Demand moves each capability's price between
-    /// 1/8 and 8 times this value.
-    TaskUnitPrice, "task_unit_price_uftns", 1_000, 0..=1_000_000_000;
+    /// Reference price of one unit of work (one million fuel), in uFTNS. Hosts derive their default rate from it,
+    /// and it caps the price of units that quota covers.
+    TaskUnitPrice, "task_unit_price_uftns", 1, 0..=1_000_000_000;
     /// Price of one gram of CO2e, in uFTNS.
     CarbonPrice, "carbon_price_uftns_per_g", 100_000, 0..=1_000_000_000_000;
     /// Number of agents at which a sector is full and new nodes are placed in another one.
@@ -90,7 +90,7 @@ parameters! {
     BaseFeeMax, "base_fee_max_uftns", 100, 0..=1_000_000_000;
     /// Unbonding period, during which withdrawn stake can still be slashed, in ms of block time.
     UnbondingMs, "unbonding_ms", 604_800_000, 1_000..=2_592_000_000;
-    /// Share of the stake that is slashed for a proven offence, in ppm.
+    /// Share of a validator's stake that is slashed for equivocation, in ppm. A false receipt costs the whole host bond.
     SlashPpm, "slash_ppm", 100_000, 1..=1_000_000;
     /// Share of a slashed amount paid to the reporter of the offence, in ppm. The rest is burned.
     SlashRewardPpm, "slash_reward_ppm", 50_000, 0..=500_000;
@@ -103,15 +103,6 @@ parameters! {
     /// Number of attestations required to approve a carbon saving, a contribution, a declaration or a purpose
     /// reclassification.
     CreditReviewers, "credit_reviewers", 2, 1..=16;
-    /// Challenge period, during which a claimed task part can be disputed, in ms of block time.
-    ChallengeMs, "challenge_ms", 3_600_000, 1_000..=604_800_000;
-    /// Time limit for a dispute panel's ruling, in ms of block time.
-    RulingMs, "ruling_ms", 86_400_000, 1_000..=2_592_000_000;
-    /// Bond required to dispute a claim, in uFTNS.
-    DisputeBond, "dispute_bond_uftns", 1_000_000, 0..=1_000_000_000_000;
-    /// Audit rate: the share of work that is re-executed, in ppm. To claim a part, a host needs stake of at least the
-    /// part's price divided by this rate.
-    AuditPpm, "audit_ppm", 100_000, 1_000..=1_000_000;
     /// Bond that a bidder locks until the auction ends, in uFTNS.
     BidBond, "bid_bond_uftns", 100_000, 0..=1_000_000_000;
     /// Number of oracles or guardians that must agree to declare or lift an emergency.
@@ -124,29 +115,12 @@ parameters! {
     DividendTreasuryPpm, "dividend_treasury_ppm", 500_000, 0..=1_000_000;
     /// Extra dividend weight of staked funds, in ppm.
     DividendRolePpm, "dividend_role_ppm", 250_000, 0..=1_000_000;
-    /// Interval between adjustments of capability prices, in ms of block time.
-    PriceStepMs, "price_step_ms", 3_600_000, 60_000..=86_400_000;
-    /// Assumed capacity of one agent per `price_step_ms`, in units of work.
-    AgentStepUnits, "agent_step_units", 1_000, 1..=1_000_000_000;
-    /// Target utilisation of agent capacity, at which a capability's price is stable, in ppm.
-    PriceTargetPpm, "price_target_ppm", 700_000, 10_000..=1_000_000;
-    /// Surcharge on work during peak hours, in ppm. The default of 0 disables peak pricing.
-    PeakPpm, "peak_ppm", 0, 0..=1_000_000;
-    /// Start of peak hours, as an hour of the day in UTC (inclusive).
-    PeakFromHour, "peak_from_hour", 17, 0..=24;
-    /// End of peak hours, as an hour of the day in UTC (exclusive).
-    PeakToHour, "peak_to_hour", 21, 0..=24;
-    /// Maximum volume discount, in ppm.
-    VolumePpm, "volume_ppm", 100_000, 0..=500_000;
-    /// Units of work that a requester must use in the current and previous day to get the full volume discount.
-    VolumeUnits, "volume_units", 1_000_000, 1..=1_000_000_000_000;
     /// Extra dividend weight of funds held through earlier quarters, in ppm.
     DividendHoldingPpm, "dividend_holding_ppm", 250_000, 0..=1_000_000;
     /// Length of a quota period, in ms of block time. Quota usage resets each period.
     QuotaPeriodMs, "quota_period_ms", 86_400_000, 60_000..=2_592_000_000;
-    /// Quota that a new agent gives its host for each of its capabilities, in units per period. The default is a fifth
-    /// of an agent's daily capacity.
-    QuotaAgentUnits, "quota_agent_units", 4_800, 0..=1_000_000_000;
+    /// Quota that a new agent gives its host for each of its capabilities, in units per period.
+    QuotaAgentUnits, "quota_agent_units", 4_800_000, 0..=1_000_000_000_000;
     /// Minimum free balance required to offer or take quota, in uFTNS.
     QuotaMinBalance, "quota_min_balance_uftns", 100_000_000, 0..=1_000_000_000_000;
     /// Additional penalty for an overstated task purpose, in ppm of the task's value.
@@ -162,13 +136,13 @@ parameters! {
     ImpactBonusPpm, "impact_bonus_ppm", 250_000, 0..=1_000_000;
     /// Validator stake that a node must have bonded before a vote can make it a validator, in uFTNS.
     ValidatorBond, "validator_bond_uftns", 100_000_000, 0..=1_000_000_000_000;
-    /// Estimated footprint per unit of work, in micrograms of CO2e, used to size an escrow's reserve. The actual charge
-    /// uses the measured footprint.
-    CarbonReserveUg, "carbon_reserve_ug_per_unit", 50, 0..=1_000_000_000;
+    /// Minimum reserve for a part's carbon charge, in ppm of its maximum price. The charge follows the reported
+    /// footprint, up to the reserve.
+    CarbonReservePpm, "carbon_reserve_ppm", 150_000, 0..=10_000_000;
     /// Maximum regional discount per account per day of block time, in uFTNS. The default is twice the discount of the
     /// busiest requester in a recorded one-day workload.
     AccessAllowance, "access_allowance_uftns", 2_000_000_000, 0..=1_000_000_000_000_000;
-    /// Jail term of a validator's account for a proven offence, in ms of block time. Each further offence adds another
+    /// Jail term of an account for a proven offence, in ms of block time. Each further offence adds another
     /// term.
     JailMs, "jail_ms", 2_592_000_000, 1_000..=31_622_400_000;
     /// Proof-of-work difficulty for a sponsored registration, as the expected number of Argon2 hashes. It rises during

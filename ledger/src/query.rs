@@ -10,10 +10,8 @@ mod upgrades;
 pub use carbon_report::{CarbonReport, FundCheck, IntensityPoint, Use, UseKey, UseRow};
 pub use earnings::{AutomaticRewards, HostingReward, ValidatorReward, grant, own_pay};
 pub use intensity::{IntensityBasis, IntensityInForce, intensity};
-pub use tasks::{needed_reserve, standing};
-pub use trade::{
-    FilteredList, auctions, claims_of, contents_of, contributions, emission, open_claims, quota_draws_by_task, savings,
-};
+pub use tasks::{host_bond, is_jailed, is_slashable_receipt, needed_reserve, quota_price, standing};
+pub use trade::{FilteredList, auctions, contents_of, contributions, emission, quota_draws_by_task, savings};
 pub use upgrades::{pending_upgrade, protocol};
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -25,12 +23,11 @@ use crate::features::content::{ContentRecord, PurchaseRecord};
 use crate::features::dividends::DividendRecord;
 use crate::features::emergency::EmergencyRecord;
 use crate::features::emission::{ContributionRecord, EarningsRecord, PeriodRecord, RewardIntervalRecord};
-use crate::features::escrow::{ClaimRecord, Escrow};
+use crate::features::escrow::{Escrow, MandateRecord};
 use crate::features::freeze::FreezeRecord;
 use crate::features::governance::{ElectedRole, MAX_HOLDERS, Proposal, RoleRecord, VoteRecord};
 use crate::features::market::{ListingRecord, OrderRecord};
 use crate::features::payments::ScheduleRecord;
-use crate::features::pricing::{CapabilityRecord, VolumeRecord};
 use crate::features::purpose::PurposeRecord;
 use crate::features::quota::{QuotaDraw, QuotaOffer, QuotaRecord};
 use crate::features::reputation::ReputationRecord;
@@ -186,8 +183,8 @@ lookups! {
     account(id: &AccountId) -> Account = keyspace::account(id);
     /// Looks up an escrow.
     escrow(id: &EscrowId) -> Escrow = Escrow::key(id);
-    /// Looks up a worker's claim on a task part.
-    claim(escrow: &EscrowId, part: u32) -> ClaimRecord = ClaimRecord::key(escrow, part);
+    /// Looks up a mandate's usage. `None` if it is unused or has expired.
+    mandate(id: &Hash) -> MandateRecord = MandateRecord::key(id);
     /// Looks up a claimed contribution.
     contribution(evidence: &Hash) -> ContributionRecord = ContributionRecord::key(evidence);
     /// Looks up a registered content item.
@@ -204,10 +201,6 @@ lookups! {
     purpose(escrow: &EscrowId) -> PurposeRecord = PurposeRecord::key(escrow);
     /// Looks up a region's emergencies and signals.
     emergency(region: Region) -> EmergencyRecord = EmergencyRecord::key(region);
-    /// Looks up a capability's stored price and usage. [`CapabilityRecord::at`] advances it to a given time.
-    capability(capability: Capabilities) -> CapabilityRecord = CapabilityRecord::key(capability);
-    /// Looks up a requester's recent usage.
-    volume(account: &AccountId) -> VolumeRecord = VolumeRecord::key(account);
     /// Looks up an account's stored quota for a capability. The stored usage may be from an earlier period.
     quota(account: &AccountId, capability: Capabilities) -> QuotaRecord = QuotaRecord::key(account, capability);
     /// Looks up a quota offer or loan.

@@ -9,7 +9,7 @@
 mod details;
 pub(crate) mod macros;
 
-pub use details::{Done, EvidenceFlaw, Field, Ineligible, Limit, Mismatch, Missing, Owned, SelfAction};
+pub use details::{Done, EvidenceFlaw, Field, Ineligible, Limit, MandateFlaw, Mismatch, Missing, Owned, SelfAction};
 
 use self::macros::{rejections, tagged_enum};
 use crate::keys::PublicKey;
@@ -114,9 +114,9 @@ rejections! {
         /// The escrow has been paid out, refunded or cancelled.
         26 "escrow_closed" EscrowClosed(escrow: EscrowId)
             => "escrow {escrow} is closed; open a new escrow for further work";
-        /// Only the account that opened the escrow may do this.
+        /// Only the escrow's opener may do this. Its manager may also release, cancel and declare a purpose.
         27 "not_opener" NotOpener { opener: AccountId }
-            => "the escrow belongs to account {opener}; only that account can do this";
+            => "the escrow belongs to account {opener}; send this from that account";
         /// The receipt and the escrow name different tasks.
         28 "wrong_task" WrongTask { found: Hash, expected: Hash }
             => "the receipt is for task {found}, but the escrow is for task {expected}; submit the matching receipt";
@@ -130,9 +130,6 @@ rejections! {
         /// This part of the task has already been paid.
         31 "part_released" PartReleased(part: u32)
             => "part {part} was already paid; each part is paid once";
-        /// The receipt reports a non-zero exit code.
-        32 "task_failed" TaskFailed(exit_code: i32)
-            => "the task exited with code {exit_code}; only runs that exit with code 0 are paid";
         /// The agent is registered on another node.
         33 "wrong_host" WrongHost { agent: AgentId, host: NodeId, found: NodeId }
             => "agent {agent} is hosted by node {host}, not by node {found}; check the agent id";
@@ -239,9 +236,6 @@ rejections! {
         66 "credits_short" CreditsShort { needed_ug: u64, held_ug: u64 }
             => "insufficient carbon credits: {} required, {} available; lower the amount",
                CarbonMass(needed_ug), CarbonMass(held_ug);
-        /// Only members of the dispute panel may rule on a claim.
-        67 "not_drawn" NotDrawn(account: AccountId)
-            => "account {account} is not on the panel for this dispute; only panel members can rule";
         /// The keys of a key policy are not sorted, or a key appears twice.
         68 "key_order" KeyOrder(key: PublicKey)
             => "key {key} is out of order or duplicated; list each key once, in ascending order";
@@ -284,6 +278,21 @@ rejections! {
         80 "bid_mismatch" BidMismatch { found: Hash, expected: Hash }
             => "the revealed bid hashes to {found}, but the sealed bid is {expected}; \
                 reveal the price, carbon and salt that were sealed";
+        /// The receipt asks more than the escrow pays for one part.
+        81 "price_above_limit" PriceAboveLimit { price: Uftns, limit: Uftns }
+            => "the receipt's price of {price} exceeds the escrow's limit of {limit} per part; \
+                pay it from an escrow with a higher limit";
+        /// The mandate does not authorise this escrow.
+        82 "bad_mandate" BadMandate(flaw: MandateFlaw)
+            => "invalid mandate: {flaw}; ask the payer for a new mandate";
+        /// The escrow would exceed the mandate's limit.
+        83 "mandate_exceeded" MandateExceeded { needed: Uftns, left: Uftns, limit: Uftns }
+            => "the escrow needs {needed}, but only {left} of the mandate's limit of {limit} is left; \
+                cancel unused escrows or ask the payer for a higher limit";
+        /// Too few of the current validators attested that the receipt is false.
+        84 "too_few_attestations" TooFewAttestations { found: u64, quorum: u64 }
+            => "the proof has valid attestations from {found} current validators, but needs {quorum}; \
+                collect the missing attestations";
     }
 }
 

@@ -49,6 +49,10 @@ pub enum Domain {
     NetworkFile,
     CouncilAnswer,
     OperatorOrder,
+    TaskQuote,
+    TaskOrder,
+    Mandate,
+    FalseReceipt,
 }
 
 impl Domain {
@@ -59,7 +63,7 @@ impl Domain {
             Self::Transaction => "mesh30k transaction v2",
             Self::Header => "mesh30k header v1",
             Self::Vote => "mesh30k vote v1",
-            Self::TaskReceipt => "mesh30k task receipt v1",
+            Self::TaskReceipt => "mesh30k task receipt v2",
             Self::HostBatch => "mesh30k host batch v1",
             Self::Event => "mesh30k event v1",
             Self::FoldedAck => "mesh30k folded ack v1",
@@ -71,6 +75,10 @@ impl Domain {
             Self::NetworkFile => "mesh30k network file v1",
             Self::CouncilAnswer => "mesh30k council answer v1",
             Self::OperatorOrder => "mesh30k operator order v1",
+            Self::TaskQuote => "mesh30k task quote v1",
+            Self::TaskOrder => "mesh30k task order v1",
+            Self::Mandate => "mesh30k mandate v1",
+            Self::FalseReceipt => "mesh30k false receipt v1",
         }
     }
 }
@@ -85,6 +93,6 @@ pub fn signing_hash(domain: Domain, context: &ChainContext, canonical: &[u8]) ->
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct KeyedSignature {
     pub key: PublicKey,
-    /// Signature over [`Transaction::signing_hash`](crate::transaction::Transaction::signing_hash).
+    /// Signature over [`Transaction::signing_hash`](crate::transaction::Transaction::signing_hash), or over a mandate's id.
     pub signature: Signature,
 }

@@ -30,7 +30,7 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::supervise::{end_process, spawn_restarted};
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
-use mesh30k_server::{ApiParts, ApiState, Buyer, LiveHub, Starting, compose_live};
+use mesh30k_server::{ApiParts, ApiState, LiveHub, Starting, compose_live};
 use mesh30k_tasks::attached::TokenError;
 use tokio_util::sync::CancellationToken;
 
@@ -71,6 +71,13 @@ pub enum NodeError {
     Attached(#[from] FileError),
     #[error(transparent)]
     Tokens(#[from] TokenError),
+    /// The blob store cannot be opened.
+    #[error(transparent)]
+    Blobs(#[from] mesh30k_blobs::BlobError),
+    #[error("cannot prepare the sandbox")]
+    Sandbox(#[source] std::io::Error),
+    #[error(transparent)]
+    Tasks(#[from] mesh30k_tasks::StartError),
     /// The event delivery thread failed to start.
     #[error(transparent)]
     Arrival(#[from] ArrivalError),
@@ -157,7 +164,6 @@ impl Node {
         let findings = reachability::start(&base.ledger, &base.control, &config.p2p, &stop)?;
         let state = ApiState::new(ApiParts {
             findings: findings.clone(),
-            buyer: Buyer::new(api, identity.account()),
             ledger: base.ledger.clone(),
             control: base.control.clone(),
             metrics: metrics.clone(),

@@ -34,8 +34,8 @@ const LARGE_HOLD_MARGIN_MS: u64 = 1_000;
 const USER_BALANCE: Uftns = Uftns::ftns(1_000_000);
 /// Opening balance of the operator, for fees and a vote.
 const OPERATOR_BALANCE: Uftns = Uftns::ftns(100_000);
-/// Opening balance of each validator, used to sponsor new nodes.
-const VALIDATOR_BALANCE: Uftns = Uftns::ftns(1_000);
+/// Opening balance of each node, for its bond, tasks and fees. Validators also use it to sponsor new nodes.
+const NODE_BALANCE: Uftns = Uftns::ftns(1_000);
 /// Opening balance of the access fund and of the carbon pool, which pay for discounts.
 const POOL_BALANCE: Uftns = Uftns::ftns(10_000);
 /// Hard limit on the token supply.
@@ -75,7 +75,7 @@ pub fn compose(
     let account = |key, balance, region| GenesisAccount { policy: KeyPolicy::single(key), balance, region };
     let mut accounts = vec![account(operator, OPERATOR_BALANCE, None)];
     accounts.extend(users.iter().map(|user| account(user.key, USER_BALANCE, user.region)));
-    accounts.extend(founders.iter().map(|founder| account(founder.account, VALIDATOR_BALANCE, None)));
+    accounts.extend(founders.iter().map(|founder| node_account(founder.account)));
     let numbered = || (1_u64..).map(NodeId).zip(founders);
     let validators = numbered().map(|(node, founder)| Validator {
         node,
@@ -107,6 +107,12 @@ pub fn compose(
     };
     genesis.initial_changes().context("the local testnet's genesis is invalid")?;
     Ok(genesis)
+}
+
+/// Returns the funded genesis account of a node whose account key is `key`.
+#[must_use]
+pub fn node_account(key: PublicKey) -> GenesisAccount {
+    GenesisAccount { policy: KeyPolicy::single(key), balance: NODE_BALANCE, region: None }
 }
 
 /// Returns the testnet's parameters. A node's agents cannot be split across sectors, so the sector capacity must fit

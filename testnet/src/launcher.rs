@@ -161,8 +161,9 @@ fn is_crash(status: &ExitStatus) -> bool {
     status.code() == Some(EXIT_CRITICAL_FAILURE) || status.signal().is_some_and(|signal| !asked.contains(&signal))
 }
 
-/// Reads `VmHWM` of a process, in KiB.
-fn peak_rss_kib(pid: u32) -> Option<u64> {
+/// Returns the peak resident memory of a process in KiB, or `None` if it has exited.
+#[must_use]
+pub fn peak_rss_kib(pid: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     line.split_whitespace().next()?.parse().ok()

@@ -6,6 +6,7 @@
 //! DIR/genesis.json      the genesis, used by all nodes and for offline verification
 //! DIR/network.json      for external nodes: `mesh30k join DIR/network.json`
 //! DIR/keys/             encrypted operator and user keys; unlocked by DIR/passphrase
+//! DIR/colstats.wasm     the demo's program, with its input in DIR/grid.csv
 //! DIR/node-1/           a node's configuration, log and data directory
 //! ```
 
@@ -18,7 +19,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_config::datadir::{self, DataDir, DataDirError};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile, Value, compose};
-use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity, read_account_key};
 use mesh30k_keys::keystore::{Kdf, KeyName, Keystore, Passphrase};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::genesis::Genesis;
@@ -84,6 +85,14 @@ impl NodeLayout {
     #[must_use]
     pub fn api_url(&self) -> String {
         format!("http://{}", self.api)
+    }
+
+    /// Reads the key of the node's account.
+    ///
+    /// # Errors
+    /// Fails if the key file cannot be read.
+    pub fn account_key(&self) -> Result<SecretKey> {
+        Ok(read_account_key(&datadir::keys_of(&self.data_dir).join(ACCOUNT_KEY_FILE))?)
     }
 }
 
@@ -172,7 +181,9 @@ impl Layout {
         let drafts = nodes.collect::<Result<Vec<_>>>()?;
         let people = UserKeys::make(dir)?;
         let founders: Vec<Founder> = drafts.iter().take(size.validators as usize).map(|d| d.founder.clone()).collect();
-        let genesis = genesis::compose(TimeMs(wall_ms()), &founders, people.operator, &people.users, size)?;
+        let mut genesis = genesis::compose(TimeMs(wall_ms()), &founders, people.operator, &people.users, size)?;
+        let observers = drafts.iter().skip(founders.len());
+        genesis.accounts.extend(observers.map(|draft| genesis::node_account(draft.founder.account)));
         let nodes = drafts.into_iter().map(|draft| draft.node).collect();
         let layout = Self { dir: dir.to_owned(), size, nodes, genesis, _lock: lock };
         layout.write()?;
@@ -262,6 +273,8 @@ impl Layout {
             ("agents.count", Value::Integer(i64::from(node.agents))),
             ("agents.replay", Value::Bool(true)),
             ("agents.seed", Value::Integer(i64::from(AGENT_SEED.saturating_add(node.number)))),
+            ("blobs.replica_mib", Value::Integer(4_096)),
+            ("blobs.repair_s", Value::Integer(5)),
             // All nodes share this machine's cores, so run one task at a time to limit each node's resource use.
             ("tasks.parallel", Value::Integer(1)),
             ("harness.enabled", Value::Bool(true)),
@@ -427,6 +440,17 @@ mod tests {
             assert!(layout.genesis.accounts.iter().any(|account| account.policy.contains(&key)));
         }
         assert_eq!(fs::metadata(layout.passphrase_file()).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn every_node_account_is_funded() {
+        let home = tempfile::tempdir().unwrap();
+        let layout = create(home.path(), 3, 1, 3);
+        for node in &layout.nodes {
+            let key = node.account_key().unwrap().public();
+            let account = layout.genesis.accounts.iter().find(|account| account.policy.contains(&key));
+            assert!(account.is_some_and(|account| account.balance > crate::bonds::HOST_BOND), "{}", node.name);
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@
 //! - Nodes never outlive the process that started them, even if that process is killed.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+pub mod bonds;
 pub mod demo;
 pub mod genesis;
 pub mod launcher;

@@ -83,6 +83,8 @@ mod tests {
             "/task/price_uftns",
             "/task/carbon_ug",
             "/task/receipts_verified",
+            "/task/is_correct",
+            "/task/liar",
             "/vote/executed",
             "/freeze/paused_ms",
             "/final_height",

@@ -10,7 +10,7 @@ use mesh30k_config::running::{self, AnnouncementGuard, RunningNode, RunningTestn
 use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::{Console, grouped};
 
-use crate::demo::{DemoContext, cascades, closing, forming, freeze, stalls, task, vote};
+use crate::demo::{DemoContext, cascades, closing, forming, freeze, grid_job, stalls, task, vote};
 use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::ready::{self, Ready};
@@ -254,7 +254,7 @@ fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready) -> Result
     )?;
     report.cascades = cascades;
 
-    console.heading("3  Run a distributed task and pay for it");
+    console.heading("3  Run a program on other nodes, and catch a lying host");
     // Open the vote now, so that its voting period overlaps with the task.
     let open = vote::open(stage);
     report.task = step(stage, fleet, &mut report, "task", task::TaskRun::failures, || task::run(stage))?;
@@ -321,6 +321,11 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
     console.note("In another terminal, try:");
     for command in ["top", "event cascade --strategy hold", "ledger send 12.5 bob --from alice --memo lunch"] {
         console.line(&format!("  {program}{named} {command}"));
+    }
+    if layout.dir.join(grid_job::INPUT_FILE).is_file() {
+        let command = grid_job::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
+        console.note("To run the demo's task yourself:");
+        command.iter().for_each(|line| console.line(&format!("  {line}")));
     }
     // Suggest a data directory inside this testnet. The default data directory may belong to an earlier network.
     let guest = layout.dir.join("guest");

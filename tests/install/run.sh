@@ -7,6 +7,7 @@ set -euo pipefail
 
 limit_s=60
 site=http://127.0.0.1:8000
+toolbox=$(dirname "$(realpath "$0")")/../../node/tasks/sandbox/programs/toolbox.wasm
 
 die() { printf 'install: %s\n' "$*" >&2; exit 1; }
 
@@ -76,7 +77,7 @@ trial() {
     wait $!
     as $manager "$systemctl enable --quiet --now mesh30k"
     eventually answers_event
-    eventually founder 1 task run hello --key operator
+    eventually founder 1 task run "$toolbox" --remote --text hello --key operator -- cat
     local useful=$(($(date +%s%3N) - began))
     printf '%-7s  %-6s unit  installed after %5d ms, useful after %5d ms\n' "$from" "$unit" $installed $useful
     [ $useful -lt $((limit_s * 1000)) ] || die "that exceeds the limit of $limit_s s"

@@ -119,7 +119,9 @@ test('council answers and earnings of an attached agent are shown', async () => 
     assert.match(await page.textContent('#council'), /<i>no<\/i>1 of 1: ada/);
   });
 
-  await eventually(() => net.run('task', 'run', 'run', '--text', 'Is it?', '--key', 'bob'));
+  // Work for the node itself is free, so the other node submits the task.
+  const other = network(program, folder, 1);
+  await eventually(() => other.run('task', 'run', 'run', '--text', 'Is it?', '--key', 'bob'));
   await shows(page, '#node-tiles', /Paid work1 task/);
   const [{ total }, { uses: [used] }] = [await net.get('/v1/earnings'), await net.get('/v1/carbon/report')];
   assert.deepEqual([total.energy_mj, total.carbon_ug], [used.energy_mj, used.carbon_ug]);

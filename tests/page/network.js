@@ -1,13 +1,13 @@
-// Helpers that run commands against the first node of a running local network.
+// Helpers that run commands against one node of a running local network, by default the first.
 
 import { execFile, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 
-export function network(program, folder) {
+export function network(program, folder, index = 0) {
   const { nodes } = JSON.parse(readFileSync(`${folder}/layout.json`));
-  const api = `http://${nodes[0].api}`;
+  const api = `http://${nodes[index].api}`;
   const flags = ['--api', api, '--keys', `${folder}/keys`, '--passphrase-file', `${folder}/passphrase`, '--json'];
   const env = { PATH: process.env.PATH, HOME: folder };
   const children = [];

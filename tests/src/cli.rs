@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::mesh::TestMesh;
 use crate::program::program;
+use crate::tasks::wasi_program;
 use crate::wait::wait_until;
 
 /// The timeout for one command.
@@ -69,6 +70,18 @@ impl Shell {
     #[must_use]
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Copies `toolbox.wasm` and `colstats.wasm` into the home directory.
+    ///
+    /// # Panics
+    /// Panics if a copy fails.
+    #[must_use]
+    pub fn with_wasi_programs(self) -> Self {
+        for name in ["toolbox.wasm", "colstats.wasm"] {
+            fs::copy(wasi_program(name), self.home.join(name)).expect("a copy of the program");
+        }
         self
     }
 

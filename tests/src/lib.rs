@@ -4,12 +4,14 @@
 //! - [`cli`] runs commands in an isolated home directory. [`program`] locates the binary.
 //! - [`load`] sends payments continuously and records each acknowledgement.
 //! - [`chain`] fetches the final blocks, and [`history`] checks the acknowledgements against them.
+//! - [`tasks`] runs paid tasks, and [`audit`] checks their payments against the ledger.
 //! - [`internet`] simulates NAT routers with network namespaces.
 //! - [`wait`] polls a condition until a deadline. Tests do not sleep anywhere else.
 //!
 //! A fixture that fails panics, which fails the test.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a fixture that fails is a failed test")]
 
+pub mod audit;
 pub mod chain;
 pub mod cli;
 pub mod history;
@@ -18,4 +20,5 @@ pub mod load;
 pub mod mesh;
 pub mod program;
 pub mod speed;
+pub mod tasks;
 pub mod wait;

@@ -152,6 +152,15 @@ impl TestMesh {
         self.status(number).expect("a node's status").final_height
     }
 
+    /// Returns the ledger id of a running node.
+    ///
+    /// # Panics
+    /// Panics if the node is unreachable or not registered.
+    #[must_use]
+    pub fn id(&self, number: u32) -> NodeId {
+        self.status(number).expect("a node's status").node.expect("a registered node")
+    }
+
     /// Returns the number of the node whose ledger id is `id`.
     ///
     /// # Panics

@@ -5,6 +5,7 @@ mod attempt;
 mod model;
 mod person;
 mod program;
+mod reaper;
 mod resident;
 mod serve;
 mod state_file;
@@ -30,12 +31,13 @@ const PYTHON_SDK: &str = include_str!("../../sdk/mesh30k.py");
 const ATTACH_HELP: &str = "Examples:
   mesh30k agent attach poet -- python3 poet.py
   mesh30k agent attach tally --resident -- python3 tally.py
+  mesh30k agent attach diary --allow owner -- ./diary
   mesh30k agent attach --model qwen3:8b
   mesh30k agent attach --person anna --price 0.5
 
 The program runs once per task. It reads the input from stdin and writes the
 result to stdout. It is not sandboxed: it runs with your permissions, on
-untrusted input from any user of the mesh.";
+input from any user of the mesh unless you restrict it with --allow.";
 
 /// Attach and manage agents: programs, models or people.
 #[derive(Subcommand)]
@@ -64,6 +66,14 @@ pub(crate) enum Agent {
     /// Print the Python SDK, a single file without dependencies.
     #[command(after_help = "Example: mesh30k agent sdk > mesh30k.py")]
     Sdk,
+    /// Run a program and terminate all its descendants (used by `agent attach`).
+    #[command(hide = true, after_help = "Example: mesh30k agent reaper -- sleep 1")]
+    Reaper {
+        /// The program to run.
+        path: String,
+        /// The program's arguments.
+        arguments: Vec<String>,
+    },
 }
 
 impl Agent {
@@ -83,6 +93,7 @@ impl Agent {
                 print_answer(session, answer, |_| line(format!("{name} is detached and its state is deleted")))
             }
             Self::Sdk => print_answer(session, PYTHON_SDK, lines),
+            Self::Reaper { path, arguments } => reaper::run(&path, &arguments),
         }
     }
 }
@@ -113,7 +124,7 @@ fn list(rows: Vec<AttachedRow>) {
     }
     let cells = rows.into_iter().map(|row| {
         vec![
-            row.name.to_string(),
+            row.full_name(),
             row.agent.to_string(),
             row.skill.to_string(),
             state(&row).to_owned(),
@@ -121,9 +132,14 @@ fn list(rows: Vec<AttachedRow>) {
             row.failed.to_string(),
             or_dash(row.work_us.map(|(median_us, _)| millis(median_us))),
             row.price_uftns.to_string(),
+            row.allow.to_string(),
         ]
     });
-    table(&["name", "agent", "skill", "state", "done", "failed", "median", "price"], &[1, 4, 5, 6, 7], cells.collect());
+    table(
+        &["name", "agent", "skill", "state", "done", "failed", "median", "price", "allow"],
+        &[1, 4, 5, 6, 7],
+        cells.collect(),
+    );
 }
 
 fn checkpoints(rows: Vec<CheckpointRow>) {
@@ -146,7 +162,8 @@ fn checkpoints(rows: Vec<CheckpointRow>) {
 
 fn show(row: AttachedRow) {
     let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
-    line(format!("{} is agent {}, {}", row.name, row.agent, state(&row)));
+    line(format!("{} is agent {}, {}", row.full_name(), row.agent, state(&row)));
+    line(format!("  allow     {}", row.allow));
     line(format!("  skill     {}, {} for {}", row.skill, row.price_uftns, row.skill.unit()));
     line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
     line(format!("  tasks     {} done, {} failed", row.done, row.failed));

@@ -105,9 +105,9 @@ pub(crate) enum Event {
         /// Transcript written by `mesh30k event council --out`.
         file: PathBuf,
     },
-    /// Run a paid task on the agent that best matches your filters.
-    #[command(after_help = "Examples: mesh30k event dispatch hello --key alice\n          \
-                            mesh30k event dispatch carbon_aggregate --input hours.csv --class D --max-score 500 --key bob")]
+    /// Run a task on the node of the agent that best matches your filters.
+    #[command(after_help = "Examples: mesh30k event dispatch shout --text hello\n          \
+                            mesh30k event dispatch sqlite.wasm --input query.sql --class D --max-score 500 --key bob")]
     Dispatch(dispatch::Dispatch),
     /// Authorise another key to start events for a limited time, and print the signed session file.
     #[command(after_help = "Example: mesh30k event session --for alice --minutes 60 > alice.session")]

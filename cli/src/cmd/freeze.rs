@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use mesh30k_api::transactions::TransactionRow;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -105,22 +106,26 @@ impl FreezeArgs {
         }
         // Submit immediately, because this is an emergency stop. Look up the signature threshold only if submission
         // fails.
-        submit(session, &wallet, &wallet.sign(wallet.row()?.next_nonce, operation)).map_err(|error| {
+        let row = wallet.execute(operation, RECORD_TIMEOUT).map_err(|error| -> anyhow::Error {
             match wallet.client().genesis().map(|genesis| genesis.operators.threshold) {
                 Ok(needed @ 2..) => RefusedError(format!(
                     "{needed} operators must sign; add --out {command}.json and pass that file \
                          to the next operator"
                 ))
                 .into(),
-                _ => error,
+                _ => error.into(),
             }
-        })
+        })?;
+        print_recorded(session, row)
     }
 }
 
 fn submit(session: &Session, wallet: &Wallet, order: &SignedTransaction) -> Result<()> {
     wallet.submit(order)?;
-    let row = wallet.wait_final(order.id(), RECORD_TIMEOUT)?;
+    print_recorded(session, wallet.wait_final(order.id(), RECORD_TIMEOUT)?)
+}
+
+fn print_recorded(session: &Session, row: TransactionRow) -> Result<()> {
     if session.wants_json() {
         return json(&row);
     }

@@ -1,7 +1,6 @@
-//! `mesh30k market`: content and work at a fixed price, auctions, claims.
+//! `mesh30k market`: content and work at a fixed price, and auctions.
 
 mod auction;
-mod claim;
 mod offer;
 
 use anyhow::Result;
@@ -133,9 +132,6 @@ pub(crate) enum Market {
         #[arg(long)]
         key: String,
     },
-    /// Claim payment from an escrow, dispute a claim, or rule on a dispute.
-    #[command(subcommand)]
-    Claim(claim::Claim),
     /// Run or bid in sealed-bid auctions for tasks.
     #[command(subcommand)]
     Auction(auction::Auction),
@@ -206,7 +202,7 @@ pub(crate) struct OrderArgs {
     /// estimate.
     #[arg(long, requires = "task")]
     reserve: Option<Uftns>,
-    /// Hours until unpaid funds are refunded. A seller needs at least 25 hours left to claim payment.
+    /// Hours until unpaid funds are refunded.
     #[arg(long, default_value_t = 72, value_parser = clap::value_parser!(u64).range(1..=HOURS_MAX))]
     hours: u64,
     /// The key that pays.
@@ -240,7 +236,6 @@ impl Market {
             Self::Accept { order, key } => {
                 session.done(&key, Operation::AcceptDelivery(AcceptDelivery { order }), "delivery accepted and paid")
             }
-            Self::Claim(command) => command.run(session),
             Self::Auction(command) => command.run(session),
             Self::Rate { order, stars, key } => {
                 session.done(&key, Operation::RateOrder(RateOrder { order, stars }), "order rated")

@@ -202,7 +202,7 @@ fn find(session: &Session, order: &FindRequest) -> Result<()> {
             Uftns(row.price_uftns).to_string(),
             row.region.to_string(),
             match row.name.zip(row.capabilities.first()) {
-                Some((name, skill)) => format!("{skill} as {name}"),
+                Some((name, skill)) => format!("{skill} as {name}@{}", row.owner),
                 None => row.capabilities.join(","),
             },
         ]

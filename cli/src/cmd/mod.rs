@@ -10,6 +10,7 @@
 //! - Commands return errors instead of exiting. The `exit` module maps each error to an exit code.
 
 pub(crate) mod agent;
+pub(crate) mod blob;
 pub(crate) mod breaker;
 pub(crate) mod carbon;
 pub(crate) mod conflict;
@@ -17,6 +18,7 @@ pub(crate) mod contribution;
 pub(crate) mod dashboard;
 pub(crate) mod describe;
 pub(crate) mod doctor;
+pub(crate) mod escrow;
 pub(crate) mod event;
 pub(crate) mod freeze;
 pub(crate) mod gov;

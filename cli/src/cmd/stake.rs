@@ -50,8 +50,8 @@ pub(crate) enum Stake {
 pub(crate) struct StakeArgs {
     /// Amount in FTNS.
     amount: Uftns,
-    /// Role to stake for. The stake is collateral for a host's receipts and delivery claims, a validator's votes, or a
-    /// reviewer's rulings (values: host, validator, reviewer).
+    /// Role to stake for. A host loses its stake for a false receipt, and a validator loses part of it for double
+    /// signing (values: host, validator, reviewer).
     #[arg(long)]
     role: StakeRole,
     /// Key of the account that owns the funds; a node's key is in its data directory.

@@ -4,14 +4,14 @@ use anyhow::Result;
 use clap::Subcommand;
 use mesh30k_api::why::{Explanation, Reason};
 use mesh30k_arrival_core::event::EventId;
-use mesh30k_ledger::types::{EscrowId, ProposalId, TxId};
+use mesh30k_ledger::types::{ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
 
 use crate::output::json;
 use crate::screen;
 use crate::session::{NODE_KEY, Session};
 
-/// Explain why a node, task, payment or vote is stuck or late.
+/// Explain why a node, payment or vote is stuck or late.
 #[derive(Subcommand)]
 pub(crate) enum Why {
     /// Explain why this node is not ready.
@@ -43,14 +43,6 @@ pub(crate) enum Why {
         #[arg(long, visible_alias = "account", default_value = NODE_KEY)]
         key: String,
     },
-    /// Explain why a task is waiting.
-    #[command(
-        after_help = "Example: mesh30k why task 5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e"
-    )]
-    Task {
-        /// Escrow ID, as printed by `task run` or `task open`.
-        escrow: EscrowId,
-    },
     /// Explain what happened to a transaction, and whether to resend it.
     #[command(
         visible_alias = "tx",
@@ -75,7 +67,6 @@ impl Why {
             Self::Late { event: None } => "late".to_owned(),
             Self::Late { event: Some(event) } => format!("late?event={event}"),
             Self::Vote { proposal, key } => format!("vote?proposal={proposal}&account={}", session.account(&key)?),
-            Self::Task { escrow } => format!("task/{escrow}"),
             Self::Transaction { id } => format!("transaction/{id}"),
         };
         let why: Explanation = session.client()?.get(&format!("/v1/why/{question}"))?;

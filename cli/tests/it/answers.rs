@@ -47,7 +47,7 @@ fn local_node_bypasses_proxy() {
 fn freeze_is_valid_despite_slow_clock() {
     let ahead_ms = wall_ms() + 300_000;
     let account = KeyPolicy::single(SecretKey::from_seed([7; 32]).public()).account();
-    let account = json!({"account": account, "balance_uftns": 0, "next_nonce": 7, "height": 1});
+    let account = json!({"account": account, "balance_uftns": 0, "next_nonce": 7, "pending_nonce": 7, "height": 1});
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("account.key");
     fs::write(&key, "07".repeat(32)).unwrap();
@@ -60,28 +60,4 @@ fn freeze_is_valid_despite_slow_clock() {
     let hex = serde_json::from_str::<Value>(&sent).unwrap()["hex"].as_str().unwrap().to_owned();
     let signed = SignedTransaction::from_bytes(&hex::decode(hex).unwrap()).unwrap();
     assert!(signed.tx.valid_until.0 > ahead_ms, "{}", signed.tx.valid_until);
-}
-
-#[test]
-fn invalid_task_is_rejected_before_payment() {
-    let node = FakeNode::start(vec![("/v1/status", FakeNode::status(0))]);
-    let home = tempfile::tempdir().unwrap();
-    let write = |name: &str, bytes: &[u8]| fs::write(home.path().join(name), bytes).unwrap();
-    write("empty.wasm", b"");
-    write("text.wasm", b"(module)");
-    write("hours.csv", b"ba,ci_g_per_kwh\nDE,400\nDE,much\n");
-    write("large.bin", &vec![0; 2 << 20]);
-    for (arguments, said) in [
-        (&["empty.wasm"][..], "it is empty"),
-        (&["text.wasm"], "binary form"),
-        (&["carbon_aggregate", "--input", "hours.csv"], "line 3: `much` is not a carbon intensity"),
-        (&["hello", "--input", "large.bin"], "--parts"),
-    ] {
-        for command in ["run", "open"] {
-            let all = [&["task", command], arguments, &["--key", "x/account.key", "--api", &node.api]].concat();
-            let (code, _, errors) = exit_and_output(&mesh30k(home.path(), &all).output().unwrap());
-            assert!(code == Some(2) && errors.contains(said), "{all:?}: {errors}");
-        }
-    }
-    assert!(node.asked.try_recv().is_err(), "no request may reach the node");
 }

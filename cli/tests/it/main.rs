@@ -6,6 +6,7 @@ mod fake_node;
 mod local_network;
 mod output;
 mod reference;
+mod task;
 mod update;
 
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Scheduled actions. Before its transactions, each block runs the due actions, earliest first.
 
-use crate::features::escrow::{claim, open};
+use crate::features::escrow::{MandateRecord, close};
 use crate::features::governance::proposals;
 use crate::features::market::listing;
 use crate::features::payments::schedule;
@@ -46,16 +46,18 @@ fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEve
     match due {
         Due::VotingEnds(proposal) => proposals::count(working, *proposal, events),
         Due::Execute(proposal) => proposals::execute(working, *proposal, events),
-        Due::EscrowDeadline(escrow) => open::refund(working, escrow, events),
+        Due::EscrowDeadline(escrow) => close::expire(working, escrow, events),
         Due::FreezeEnds(scope) => freeze::operations::expire(working, scope, events),
         Due::Payment(schedule) => schedule::pay_due(working, schedule, events),
-        Due::ClaimEnds(escrow, part) => claim::end(working, escrow, *part, events),
-        Due::DrawPanel(escrow, part) => claim::draw_panel(working, escrow, *part, events),
         Due::AuctionEnds(auction) => auction::operations::close(working, auction, events),
         Due::QuarterEnds => dividends::end_quarter(working, events),
         Due::QuotaLoanEnds(offer) => quota::trade::give_back(working, offer, events),
         Due::QuotaDrawEnds(task) => quota::draw::end_draw(working, task, events),
         Due::ListingEnds(listing) => listing::end_listing(working, listing, events),
+        Due::MandateExpires(mandate) => {
+            working.remove(MandateRecord::key(mandate));
+            Ok(())
+        }
         Due::Unbonding(account) => bond::release(working, account, events),
     }
 }

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::block::Block;
-use crate::features::escrow::{Claimed, EnergyMethod, TaskReport, carbon_ug, task_units};
+use crate::features::escrow::{EnergyMethod, TaskReport, carbon_ug, task_units};
 use crate::features::pricing::Price;
 use crate::features::purpose::Purpose;
 use crate::features::topology::hardware::HardwareRecord;
 use crate::genesis::GenesisPools;
-use crate::operation::{ClaimRuled, Effect, IntensityReported, Operation, PartReleased};
-use crate::outcome::{DueEvent, Outcome};
+use crate::operation::{Effect, IntensityReported, Operation, PartReleased};
+use crate::outcome::Outcome;
 use crate::query;
 use crate::records::Totals;
 use crate::state::{StateError, StateRead};
@@ -221,26 +221,17 @@ impl Use {
 
 impl CarbonReport {
     /// Adds a final block to the report. `state` may be any state after that block; it is used to look up escrows,
-    /// claims, agents and nodes.
+    /// agents and nodes.
     ///
     /// # Errors
     /// Fails if the state cannot be read or lacks a record that the block refers to.
-    pub fn add_block(
-        &mut self,
-        state: &dyn StateRead,
-        block: &Block,
-        outcomes: &[Outcome],
-        due: &[DueEvent],
-    ) -> Result<(), StateError> {
+    pub fn add_block(&mut self, state: &dyn StateRead, block: &Block, outcomes: &[Outcome]) -> Result<(), StateError> {
         let time = block.header.time;
         for (signed, outcome) in block.transactions.iter().zip(outcomes) {
             let Outcome::Executed { effect, .. } = outcome else { continue };
             match (&signed.tx.op, effect) {
                 (Operation::EscrowRelease(release), Effect::PartReleased(PartReleased { price, .. })) => {
                     self.add_part(state, time, &release.escrow, &release.receipt.report, price)?;
-                }
-                (_, Effect::ClaimRuled(ClaimRuled { escrow, part, price: Some(price), .. })) => {
-                    self.add_claim(state, time, escrow, *part, price)?;
                 }
                 (_, Effect::IntensityReported(IntensityReported { region, reports, in_force })) => {
                     self.add_point(IntensityPoint {
@@ -253,28 +244,7 @@ impl CarbonReport {
                 _ => {}
             }
         }
-        for event in due {
-            if let DueEvent::ClaimPaid { escrow, part, price: Some(price), .. } = event {
-                self.add_claim(state, time, escrow, *part, price)?;
-            }
-        }
         Ok(())
-    }
-
-    fn add_claim(
-        &mut self,
-        state: &dyn StateRead,
-        time: TimeMs,
-        escrow: &EscrowId,
-        part: u32,
-        price: &Price,
-    ) -> Result<(), StateError> {
-        let claim = query::claim(state, escrow, part)?.ok_or_else(|| missing("claim", escrow))?;
-        match &claim.claimed {
-            Claimed::Part(report) => self.add_part(state, time, escrow, report, price),
-            // A delivery of content from a market order reports no energy use.
-            Claimed::Delivery(_) => Ok(()),
-        }
     }
 
     fn add_part(

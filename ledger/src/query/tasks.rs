@@ -1,9 +1,16 @@
-//! Queries for a task's scheduling priority and required reserve.
+//! Queries for a task's scheduling priority and price, and for the stake of its host.
 
-use super::{Answer, State, account, content, emergency, escrow, parameters, purpose, regions, tip};
+use super::{
+    Answer, State, account, bond, content, context, emergency, escrow, jail, node, parameter, parameters, purpose,
+    quota, regions, tip,
+};
+use crate::features::escrow::TaskReceipt;
 use crate::features::pricing::{ChargeTerms, Reserve};
 use crate::features::purpose::{Purpose, SchedulingPriority};
-use crate::features::topology::NodeRecord;
+use crate::features::staking::StakeRole;
+use crate::features::topology::{NodeRecord, RetiredHostKeys};
+use crate::parameters::Parameter;
+use crate::state::read;
 use crate::types::{AccountId, EscrowId, Hash, Uftns};
 
 /// Returns the inputs for a task's scheduling priority on a host. A task without a declared purpose counts as general
@@ -38,4 +45,46 @@ pub fn needed_reserve(state: State<'_>, requester: &AccountId, price: Uftns, mod
     let access = attested.is_some_and(|region| regions.access_list.contains(&region));
     let module = content(state, module)?;
     Ok(ChargeTerms::now(&parameters, access, module.as_ref()).reserve(price, &parameters))
+}
+
+/// Returns the most that the escrow pays per unit of work, or `None` if it has no reserved or drawn quota left. See
+/// [`quota_capped`](crate::features::pricing::quota_capped).
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn quota_price(state: State<'_>, id: &EscrowId) -> Answer<Option<Uftns>> {
+    let Some(escrow) = escrow(state, id)? else { return Ok(None) };
+    if !quota(state, &escrow.opener, escrow.capability)?.is_some_and(|record| record.reserved.contains_key(id)) {
+        return Ok(None);
+    }
+    Ok(Some(Uftns(parameter(state, Parameter::TaskUnitPrice)?)))
+}
+
+/// Returns the stake that an account is certain to lose for a false receipt. Unbonding stake is slashed too, but is
+/// not counted here, because it may be released before the proof arrives.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn host_bond(state: State<'_>, id: &AccountId) -> Answer<Uftns> {
+    Ok(bond(state, id)?.and_then(|record| record.bonded.get(&StakeRole::Host).copied()).unwrap_or_default())
+}
+
+/// Returns whether an account is jailed at the time of the last block.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn is_jailed(state: State<'_>, id: &AccountId) -> Answer<bool> {
+    let Some(record) = jail(state, id)? else { return Ok(false) };
+    Ok(record.is_in_force(tip(state)?.time))
+}
+
+/// Returns whether the receipt is signed by its host's current key, or by a retired key that is still slashable.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn is_slashable_receipt(state: State<'_>, receipt: &TaskReceipt) -> Answer<bool> {
+    let Some(host) = node(state, receipt.report.host)? else { return Ok(false) };
+    let retired: RetiredHostKeys = read(state, &RetiredHostKeys::key(host.id))?.unwrap_or_default();
+    let (context, now) = (context(state)?, tip(state)?.time);
+    Ok(retired.slashable(host.host_key, now).any(|key| receipt.is_signed_by_host(&key, &context)))
 }

@@ -1,12 +1,11 @@
-//! Bounded list queries for auctions, claims, contributions, content and savings. Filtered lists report whether they
+//! Bounded list queries for auctions, contributions, content and savings. Filtered lists report whether they
 //! were truncated.
 
-use super::{Answer, State, list, named};
+use super::{Answer, State, named};
 use crate::features::auction::AuctionRecord;
 use crate::features::carbon::SavingRecord;
 use crate::features::content::ContentRecord;
 use crate::features::emission::{ContributionRecord, EmissionRecord};
-use crate::features::escrow::{ClaimRecord, MAX_PARTS};
 use crate::features::quota::QuotaDraw;
 use crate::features::quota::draw::MAX_DRAWS;
 use crate::state::{StateError, decode_record, read};
@@ -68,18 +67,6 @@ fn wanted<T: BorshDeserialize + BorshSerialize>(
 /// Fails if the state cannot be read, as does every function in this module.
 pub fn auctions(state: State<'_>, from: &Hash, limit: usize) -> Answer<Vec<(Hash, AuctionRecord)>> {
     named(state, AuctionRecord::PREFIX, &AuctionRecord::key(from), limit)
-}
-
-/// Returns all claims on an escrow, ordered by part.
-#[allow(clippy::missing_errors_doc)]
-pub fn claims_of(state: State<'_>, escrow: &EscrowId) -> Answer<Vec<ClaimRecord>> {
-    list(state, &ClaimRecord::keys_of(escrow), &[], usize::try_from(MAX_PARTS).unwrap_or(usize::MAX))
-}
-
-/// Returns up to `limit` undecided claims, each with its escrow id.
-#[allow(clippy::missing_errors_doc)]
-pub fn open_claims(state: State<'_>, limit: usize) -> Answer<FilteredList<ClaimRecord>> {
-    wanted(state, ClaimRecord::PREFIX, limit, ClaimRecord::is_open)
 }
 
 /// Returns up to `limit` contributions of one account or of all accounts, each with its evidence hash.

@@ -21,10 +21,6 @@ pub enum Due {
     Payment(Hash),
     /// Release unbonded stake.
     Unbonding(AccountId),
-    /// End a claim's challenge period or ruling period.
-    ClaimEnds(EscrowId, u32),
-    /// Select the panel for a dispute.
-    DrawPanel(EscrowId, u32),
     /// Close an auction.
     AuctionEnds(Hash),
     /// End the quarter and reserve its dividend.
@@ -35,4 +31,6 @@ pub enum Due {
     QuotaDrawEnds(EscrowId),
     /// Close a listing to new orders.
     ListingEnds(Hash),
+    /// Remove an expired mandate's record.
+    MandateExpires(Hash),
 }

@@ -5,7 +5,7 @@ use super::macros::tagged_enum;
 use crate::keys::PublicKey;
 use crate::types::Declaration;
 use crate::types::EnergySource;
-use crate::types::{AccountId, AgentId, Epoch, EscrowId, Hash, NodeId, Region, SpanMs};
+use crate::types::{AccountId, AgentId, Epoch, EscrowId, Hash, NodeId, Region, SpanMs, TimeMs};
 
 tagged_enum! {
     /// The value that is out of range in an `out_of_bounds` rejection.
@@ -68,8 +68,6 @@ tagged_enum! {
         4 Content(id: Hash) => "content {id} is not registered; check the hash or publish the content first";
         5 Purchase(account: AccountId) => "account {account} has not bought this content; buy it before rating it";
         6 Contribution(evidence: Hash) => "no contribution was claimed with evidence {evidence}; check the hash";
-        7 Claim { escrow: EscrowId, part: u32 }
-            => "part {part} of escrow {escrow} has no claim; check the id and the part";
         8 Listing(id: Hash) => "listing {id} does not exist; check the id";
         9 Order(id: EscrowId) => "order {id} does not exist; check the id";
         10 OrderContent(id: EscrowId) => "order {id} is for a task, not for content; settle it with a task receipt";
@@ -90,7 +88,6 @@ tagged_enum! {
         0 Agent => "the agent";
         1 Order => "the order";
         2 Content => "the content";
-        3 ReceiptHost => "the receipt's host";
         4 Listing => "the listing";
         5 Schedule => "the schedule";
         6 QuotaOffer => "the quota offer";
@@ -130,11 +127,6 @@ tagged_enum! {
         14 ContributionPaid => "this contribution was already paid";
         15 ContributionAttested => "this reviewer has already attested the contribution";
         16 TaskAssigned => "this task is already assigned to a seller; unused funds are refunded at the deadline";
-        17 TaskClaimed => "a part of this task was already claimed; unused funds are refunded at the deadline";
-        18 PartClaimed => "this part was already claimed";
-        19 ClaimDisputed => "the claim was already disputed or decided";
-        20 DisputeClosed => "the claim is not disputed, or the dispute was already decided";
-        21 RulingGiven => "this reviewer has already ruled on the claim";
         22 ListingClosed => "this listing is already closed";
         23 ListingReviewed => "this review is already recorded for the listing";
         24 OrderRated => "this order was already rated";
@@ -163,6 +155,7 @@ tagged_enum! {
         7 AgentRanges => "the node has too many separate ranges of agent ids; register further agents on another node";
         8 HostAgents => "the host would have too many agents; register further agents on another node";
         9 Validators => "there would be too many validators; remove one first";
+        10 HostKeyRotations => "the host key was rotated too often; retry after the unbonding period";
     }
 }
 
@@ -202,5 +195,19 @@ tagged_enum! {
         3 TaskNotAllowed => "the listing sells content; remove the task from the order";
         4 Agent { found: AgentId, expected: AgentId }
             => "the receipt is from agent {found}, but the order is for agent {expected}; run the task on that agent";
+    }
+}
+
+tagged_enum! {
+    /// The flaw in a mandate, in a `bad_mandate` rejection.
+    pub enum MandateFlaw {
+        0 Spender(spender: AccountId) => "only account {spender} may use it";
+        1 Task(task: Hash) => "it is for task {task}";
+        2 Expired(expires: TimeMs) => "it expired at {expires}";
+        3 TooLong { expires: TimeMs, latest: TimeMs } => "it expires at {expires}, but must expire by {latest}";
+        4 UnknownPolicy(payer: AccountId)
+            => "it is not signed by the key of account {payer} (a multisig account must first send a transaction)";
+        5 Signature(key: PublicKey) => "the signature of key {key} is invalid, unauthorised or out of order";
+        6 BelowThreshold { found: u64, threshold: u64 } => "it has {found} signatures, but needs {threshold}";
     }
 }

@@ -11,7 +11,7 @@ use crate::types::serde_as_text;
 pub enum ElectedRole {
     /// Reports the carbon intensity of power grids and signals climate emergencies.
     Oracle,
-    /// Attests carbon savings, rules on disputes and reclassifies task purposes.
+    /// Attests carbon savings and contributions, and reclassifies task purposes.
     Reviewer,
     /// Signals climate emergencies.
     Guardian,

@@ -13,7 +13,7 @@ pub enum StakeRole {
     Validator,
     /// Collateral against false receipts from a host.
     Host,
-    /// Collateral against dishonest rulings by a reviewer.
+    /// Stake of a reviewer. No offence slashes it.
     Reviewer,
 }
 

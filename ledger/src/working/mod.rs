@@ -215,10 +215,11 @@ impl<'a> WorkingState<'a> {
 
     /// Returns whether an account's region is attested and in the access list.
     pub(crate) fn has_access(&self, id: &AccountId) -> Result<bool, StateError> {
+        let Some(region) = self.peek_account(id)?.and_then(|account| account.attested_region()) else {
+            return Ok(false);
+        };
         let regions: Regions = self.must_read(keyspace::REGIONS)?;
-        let account = self.peek_account(id)?;
-        let region = account.and_then(|account| account.attested_region());
-        Ok(region.is_some_and(|region| regions.access_list.contains(&region)))
+        Ok(regions.access_list.contains(&region))
     }
 
     /// Prefetches up to `MAX_FETCHED` accounts, which is faster than reading them one by one.

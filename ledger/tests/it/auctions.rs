@@ -19,7 +19,7 @@ fn terms(world: &World) -> OpenAuction {
         task: Hash::of(b"task"),
         module: Hash::of(b"module"),
         max_price: Uftns(50_000),
-        reserve: Uftns(5_000),
+        reserve: Uftns(7_500),
         commit_until: now.plus_ms(10_000),
         reveal_until: now.plus_ms(20_000),
         release_deadline: now.plus_ms(100_000),
@@ -68,10 +68,10 @@ fn lowest_cost_including_carbon_wins() {
     assert_eq!(query::totals(&world.state).unwrap().treasury, Uftns(BOND));
     assert_eq!(world.balance(&id_of(&bob())), lazy - BOND - 30);
     assert_eq!(query::reputation(&world.state, &id_of(&bob())).unwrap().unwrap().score, 480);
-    assert_eq!(world.balance(&id_of(&alice())), opener - 30 - 6_000 - 5_000);
+    assert_eq!(world.balance(&id_of(&alice())), opener - 30 - 6_000 - 7_500);
 
     let escrow = query::escrow(&world.state, &auction).unwrap().unwrap();
-    assert_eq!((escrow.parts, escrow.amount_per_part, escrow.locked), (1, Uftns(6_000), Uftns(11_000)));
+    assert_eq!((escrow.parts, escrow.amount_per_part, escrow.locked), (1, Uftns(6_000), Uftns(13_500)));
     let mut other = report(0);
     other.host = mesh30k_ledger::types::NodeId(1);
     let paid = EscrowRelease { escrow: auction, receipt: receipt(&world, other) };
@@ -127,9 +127,9 @@ fn rejects_invalid_auction_terms() {
         ("DeadlinePassed", |t| t.release_deadline = t.reveal_until),
         ("DeadlineTooFar", |t| t.release_deadline = TimeMs(u64::MAX)),
         ("AmountOverflow", |t| (t.max_price, t.reserve) = (Uftns(u64::MAX), Uftns(1))),
-        // The reserve must cover the carbon charge of 50 units. Alice is on the access list and pays no premium.
-        ("ReserveShort { needed: Uftns(250), reserved: Uftns(249)", |t| t.reserve = Uftns(249)),
-        ("Overdrawn", |t| (t.max_price, t.reserve) = (Uftns::ftns(20_000), Uftns::ftns(200))),
+        // The reserve must cover 15 % of the price for carbon. Alice is on the access list and pays no premium.
+        ("ReserveShort { needed: Uftns(7500), reserved: Uftns(7499)", |t| t.reserve = Uftns(7_499)),
+        ("Overdrawn", |t| (t.max_price, t.reserve) = (Uftns::ftns(20_000), Uftns::ftns(3_000))),
     ];
     for (name, change) in cases {
         let mut terms = terms(&world);
@@ -166,7 +166,7 @@ proptest! {
                 prop_assert!(winner.is_some() && won.is_some());
             }
         }
-        let locked = if winner.is_some() { price.0 + 5_000 } else { 0 };
+        let locked = if winner.is_some() { price.0 + 7_500 } else { 0 };
         prop_assert_eq!(query::totals(&world.state).unwrap().escrows.0, locked);
         world.run(100_000, vec![]);
         prop_assert_eq!(query::totals(&world.state).unwrap().escrows.0, 0);

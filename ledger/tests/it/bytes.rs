@@ -36,6 +36,7 @@ fn task_receipt(world: &World) -> TaskReceipt {
         output: Hash::of(b"out"),
         exit_code: 0,
         fuel: 2,
+        price: Uftns(11),
         wall_us: 3,
         peak_memory_bytes: 4,
         energy_mj: 5,
@@ -70,6 +71,7 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
                 amount_per_part: Uftns(7),
                 reserve_per_part: Uftns(8),
                 release_deadline: TimeMs(9),
+                mandate: None,
             }),
         ),
         ("escrow_release", Operation::EscrowRelease(EscrowRelease { escrow: Hash::of(b"e"), receipt })),
@@ -87,10 +89,11 @@ fn operations(world: &World) -> Vec<(&'static str, Operation)> {
     ]
     .into_iter()
     .chain(later_operations(world))
-    .chain(market_operations(world))
+    .chain(market_operations())
     .chain(key_operations())
     .chain(quota_operations())
     .chain(order_operations())
+    .chain(escrow_operations(world))
     .collect()
 }
 
@@ -131,12 +134,9 @@ fn later_operations(world: &World) -> Vec<(&'static str, Operation)> {
     ]
 }
 
-fn market_operations(world: &World) -> Vec<(&'static str, Operation)> {
+fn market_operations() -> Vec<(&'static str, Operation)> {
     let evidence = Hash::of(b"evidence");
     vec![
-        ("claim_part", Operation::ClaimPart(ClaimPart { escrow: evidence, receipt: task_receipt(world) })),
-        ("dispute_claim", Operation::DisputeClaim(DisputeClaim { escrow: evidence, part: 12 })),
-        ("rule_claim", Operation::RuleClaim(RuleClaim { escrow: evidence, part: 13, pay: true })),
         (
             "open_auction",
             Operation::OpenAuction(OpenAuction {
@@ -249,7 +249,6 @@ fn order_operations() -> Vec<(&'static str, Operation)> {
         ("withdraw_listing", Operation::WithdrawListing(WithdrawListing { listing })),
         ("review_listing", Operation::ReviewListing(ReviewListing { listing, safety: Safety::Unsafe })),
         ("place_order", Operation::PlaceOrder(place)),
-        ("claim_delivery", Operation::ClaimDelivery(ClaimDelivery { order })),
         ("accept_delivery", Operation::AcceptDelivery(AcceptDelivery { order })),
         ("rate_order", Operation::RateOrder(RateOrder { order, stars: 4 })),
         ("collect_royalties", Operation::CollectRoyalties(CollectRoyalties { content: Hash::of(b"content") })),
@@ -260,6 +259,16 @@ fn order_operations() -> Vec<(&'static str, Operation)> {
         ("change_addresses", Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["here".into()] })),
         ("escrow_cancel", Operation::EscrowCancel(EscrowCancel { escrow: order })),
         ("signal_version", Operation::SignalVersion(SignalVersion { version: 48 })),
+    ]
+}
+
+fn escrow_operations(world: &World) -> Vec<(&'static str, Operation)> {
+    let mandate = tasks::mandate_terms(world).sign(&world.context, &[&alice()]);
+    let delegate = EscrowDelegate { escrow: Hash::of(b"e"), manager: id_of(&bob()) };
+    vec![
+        ("escrow_open.mandate", tasks::open_with(world, &mandate, 2)),
+        ("escrow_delegate", Operation::EscrowDelegate(delegate)),
+        ("prove_false_receipt", Operation::ProveFalseReceipt(tasks::false_receipt(world, task_receipt(world), &[2]))),
     ]
 }
 
@@ -406,7 +415,7 @@ fn canonical_all(bytes: &[u8]) {
 }
 
 /// The number of example operations that the property tests below choose from.
-const KINDS: usize = 62;
+const KINDS: usize = 61;
 
 #[test]
 fn corruption_test_covers_every_example() {

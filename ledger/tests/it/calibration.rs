@@ -1,50 +1,25 @@
 //! Bidder calibration: how accurately an auction winner predicted its carbon footprint.
 //!
-//! The ledger compares the prediction with the receipt and updates the winner's confidence and reputation. A winner
-//! that never runs the task also loses reputation.
+//! The ledger compares the prediction with the receipt and updates the winner's confidence and reputation.
 
 use crate::common::tasks::{mesh, receipt, report};
-use crate::common::{self, World, agent_key, alice, bob, id_of, key, operator};
+use crate::common::{self, World, agent_key, alice, id_of, key};
 use mesh30k_ledger::features::auction::{
     CONFIDENCE_MAX_PPM, CONFIDENCE_MIN_PPM, CalibrationRecord, OpenedBid, agreement_ppm,
 };
-use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReport};
-use mesh30k_ledger::features::governance::ElectedRole;
+use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::features::reputation::{HALF_LIFE_MS, ReputationRecord};
-use mesh30k_ledger::features::staking::StakeRole;
-use mesh30k_ledger::genesis::GenesisRole;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::outcome::DueEvent;
-use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, Scope, SectorId, TimeMs, Uftns};
+use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use proptest::prelude::*;
 
-const WINDOW_MS: u64 = 10_000;
-const RULING_MS: u64 = 20_000;
-/// Long enough to run the task, claim payment and resolve a dispute.
-const LONG_MS: u64 = 2 * WINDOW_MS + RULING_MS;
+const LONG_MS: u64 = 40_000;
 const SALT: Hash = Hash([7; 32]);
 /// The carbon footprint stated in [`report`].
 const STATED_UG: u64 = 7_125;
-
-/// Returns a ledger in which node 1 has agents and a bond, and all other accounts except Alice are reviewers.
-fn world() -> World {
-    let mut genesis = common::genesis();
-    for (parameter, value) in [(Parameter::ChallengeMs, WINDOW_MS), (Parameter::RulingMs, RULING_MS)] {
-        genesis.parameters.0.insert(parameter, value);
-    }
-    let role = |key: &SecretKey| GenesisRole { role: ElectedRole::Reviewer, account: id_of(key) };
-    genesis.roles = reviewers().iter().map(role).collect();
-    let mut world = mesh(World::of(genesis));
-    world.must(&key(1), Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(500_000) }));
-    world
-}
-
-fn reviewers() -> Vec<SecretKey> {
-    vec![bob(), operator(), key(2), key(3), key(4)]
-}
 
 /// Opens an auction as Alice and reveals all `bids`, given as (bidder, price, predicted footprint). Returns the auction
 /// id and the winner.
@@ -85,11 +60,6 @@ fn release(world: &mut World, escrow: Hash) {
     world.must(&alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt }));
 }
 
-fn claim(world: &mut World, escrow: Hash) {
-    let receipt = receipt(world, report(0));
-    world.must(&key(1), Operation::ClaimPart(ClaimPart { escrow, receipt }));
-}
-
 fn reputation(world: &World, who: &SecretKey) -> (u32, Hash) {
     let record = query::reputation(&world.state, &id_of(who)).unwrap();
     record.map_or((500, Hash::ZERO), |record| (record.score, record.because))
@@ -112,7 +82,7 @@ fn bid_prediction_is_compared_with_receipt() {
         (STATED_UG * 5, -2),
         (0, -2),
     ] {
-        let mut world = world();
+        let mut world = mesh(World::new());
         let order = won_by_node_1(&mut world, expected, 600_000);
         assert_eq!(calibration(&world, &key(1)), None, "a bid alone says nothing");
         release(&mut world, order);
@@ -124,84 +94,21 @@ fn bid_prediction_is_compared_with_receipt() {
     }
 }
 
+/// The ledger cannot tell a winner that did no work from an opener that withheld payment.
 #[test]
-fn undisputed_claim_updates_calibration() {
-    let mut world = world();
-    let order = won_by_node_1(&mut world, STATED_UG, 600_000);
-    claim(&mut world, order);
-    world.run(WINDOW_MS, vec![]);
-    assert_eq!(calibration(&world, &key(1)).unwrap().confidence_ppm, 562_500);
-    assert_eq!(reputation(&world, &key(1)).0, 504);
-}
-
-/// Covers three ways in which a disputed claim gets paid: the panel rules for the worker, the requester accepts during
-/// the dispute, or the requester accepts after it. None may change the worker's calibration.
-#[test]
-fn disputed_receipt_does_not_update_calibration() {
-    for way in 0..3 {
-        let mut world = world();
-        let order = won_by_node_1(&mut world, STATED_UG, 600_000);
-        claim(&mut world, order);
-        world.must(&alice(), Operation::DisputeClaim(DisputeClaim { escrow: order, part: 0 }));
-        world.run(10, vec![]);
-        match way {
-            0 => {
-                let panel = query::claim(&world.state, &order, 0).unwrap().unwrap().panel;
-                for reviewer in reviewers().into_iter().filter(|key| panel.contains(&id_of(key))).take(2) {
-                    world.must(&reviewer, Operation::RuleClaim(RuleClaim { escrow: order, part: 0, pay: true }));
-                }
-            }
-            1 => release(&mut world, order),
-            _ => {
-                world.run(RULING_MS, vec![]);
-                release(&mut world, order);
-            }
-        }
-        assert_eq!(query::escrow(&world.state, &order).unwrap().unwrap().status, EscrowStatus::Settled);
-        assert_eq!((calibration(&world, &key(1)), reputation(&world, &key(1)).0), (None, 502), "{way}");
-    }
-}
-
-#[test]
-fn unserved_auction_costs_winner_reputation() {
-    let mut world = world();
-    let order = won_by_node_1(&mut world, 0, LONG_MS);
+fn unpaid_auction_costs_winner_no_reputation() {
+    let mut world = mesh(World::new());
+    won_by_node_1(&mut world, 0, LONG_MS);
     let due = world.run(LONG_MS, vec![]).1.due;
     assert!(matches!(due.as_slice(), [DueEvent::EscrowRefunded { .. }]), "{due:?}");
-    assert_eq!(reputation(&world, &key(1)), (490, order));
+    assert_eq!(reputation(&world, &key(1)), (500, Hash::ZERO));
     assert_eq!(calibration(&world, &key(1)), None, "what was not done was not foreseen wrongly");
     assert_eq!(reputation(&world, &alice()).0, 500);
 }
 
 #[test]
-fn unservable_auction_costs_no_reputation() {
-    type Happens = fn(&mut World, Hash);
-    let cases: [(&str, u64, Happens); 4] = [
-        ("too short to be claimed against a silent requester", LONG_MS - 1, |_, _| {}),
-        ("a receipt was shown, and refused for want of a ruling", LONG_MS, |world, order| {
-            claim(world, order);
-            world.must(&alice(), Operation::DisputeClaim(DisputeClaim { escrow: order, part: 0 }));
-        }),
-        ("a freeze is active", LONG_MS, |world, _| {
-            let (scope, reason) = (Scope::Sector(SectorId(0)), "drill".into());
-            let until = world.now().plus_ms(10 * LONG_MS);
-            world.must(&operator(), Operation::Freeze(Freeze { scope, reason, until }));
-        }),
-        ("its work was accepted", LONG_MS, release),
-    ];
-    for (name, work_ms, happens) in cases {
-        let mut world = world();
-        let order = won_by_node_1(&mut world, STATED_UG, work_ms);
-        happens(&mut world, order);
-        world.run(2 * LONG_MS, vec![]);
-        assert_ne!(query::escrow(&world.state, &order).unwrap().unwrap().status, EscrowStatus::Open);
-        assert!(reputation(&world, &key(1)).0 >= 500, "{name}");
-    }
-}
-
-#[test]
 fn escrow_without_auction_leaves_calibration_unchanged() {
-    let mut world = world();
+    let mut world = mesh(World::new());
     common::tasks::open(&mut world, 1, LONG_MS);
     let served = common::tasks::open(&mut world, 1, LONG_MS);
     release(&mut world, served);
@@ -211,7 +118,7 @@ fn escrow_without_auction_leaves_calibration_unchanged() {
 
 #[test]
 fn better_predictions_beat_lower_price() {
-    let mut world = world();
+    let mut world = mesh(World::new());
     let rival = |expected| [(key(1), 6_000, expected), (key(2), 5_990, expected)];
     let (_, winner) = auctioned(&mut world, &rival(STATED_UG), 600_000);
     assert_eq!(id_of(&winner), id_of(&key(2)), "the cheaper of the new bidders wins");

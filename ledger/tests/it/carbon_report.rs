@@ -3,17 +3,14 @@
 use mesh30k_ledger::features::carbon;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
 use mesh30k_ledger::features::purpose::Purpose;
-use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::operation::{
-    Bond, ClaimPart, ClaimSaving, DeclareHardware, DeclarePurpose, EscrowRelease, Operation, ReportIntensity,
-    SignalEmergency,
+    ClaimSaving, DeclareHardware, DeclarePurpose, EscrowRelease, Operation, ReportIntensity, SignalEmergency,
 };
-use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query::{self, CarbonReport, IntensityBasis};
-use mesh30k_ledger::types::{EscrowId, Hash, Uftns};
+use mesh30k_ledger::types::{EscrowId, Hash};
 
 use crate::common::tasks::{mesh, open, receipt, report};
-use crate::common::{self, World, alice, id_of, key, region};
+use crate::common::{World, alice, id_of, key, region};
 
 /// Executes one operation and adds its block to the report.
 fn step(
@@ -26,7 +23,7 @@ fn step(
     let signed = world.signed(who, op);
     let (block, execution) = world.run(after_ms, vec![signed]);
     assert!(execution.outcomes[0].is_executed(), "{:?}", execution.outcomes);
-    sums.add_block(&world.state, &block, &execution.outcomes, &execution.due).unwrap();
+    sums.add_block(&world.state, &block, &execution.outcomes).unwrap();
 }
 
 fn release(world: &World, escrow: EscrowId, report: TaskReport) -> Operation {
@@ -40,11 +37,8 @@ fn check_funds(world: &World, sums: &CarbonReport) {
 }
 
 #[test]
-fn report_sums_released_and_claimed_parts() {
-    let mut genesis = common::genesis();
-    genesis.parameters.0.insert(Parameter::ChallengeMs, 1_000);
-    genesis.parameters.0.insert(Parameter::RulingMs, 1_000);
-    let mut world = mesh(World::of(genesis));
+fn report_sums_released_parts() {
+    let mut world = mesh(World::new());
     let mut sums = CarbonReport::default();
     let hardware = DeclareHardware { embodied_g: 3_600, lifespan_h: 1_000, slots: 2 };
     step(&mut world, &mut sums, 10, &key(1), Operation::DeclareHardware(hardware));
@@ -54,13 +48,8 @@ fn report_sums_released_and_claimed_parts() {
     let measured = TaskReport { energy_method: EnergyMethod::Rapl, ..report(0) };
     let first = release(&world, escrow, measured);
     step(&mut world, &mut sums, 10, &alice(), first);
-    let bond = Bond { role: StakeRole::Host, amount: Uftns::ftns(1) };
-    step(&mut world, &mut sums, 10, &key(1), Operation::Bond(bond));
-    let claim = ClaimPart { escrow, receipt: receipt(&world, report(1)) };
-    step(&mut world, &mut sums, 10, &key(1), Operation::ClaimPart(claim));
-    assert_eq!(sums.total().parts, 1, "a claim is not yet a payment");
-    let (block, execution) = world.run(2_000, vec![]);
-    sums.add_block(&world.state, &block, &execution.outcomes, &execution.due).unwrap();
+    let second = release(&world, escrow, report(1));
+    step(&mut world, &mut sums, 10, &alice(), second);
 
     let total = sums.total();
     // Two parts of 5 units and 90 J each. Each is charged for 7,125 ug; the grid intensity alone would give 9,500 ug.
@@ -89,12 +78,12 @@ fn merged_pages_equal_full_report() {
         let op = release(&world, escrow, report(part));
         let signed = world.signed(&alice(), op);
         let (block, execution) = world.run(600_000, vec![signed]);
-        whole.add_block(&world.state, &block, &execution.outcomes, &execution.due).unwrap();
+        whole.add_block(&world.state, &block, &execution.outcomes).unwrap();
         if part % 7 == 0 {
             pages.push(CarbonReport::default());
         }
         let page = pages.last_mut().unwrap();
-        page.add_block(&world.state, &block, &execution.outcomes, &execution.due).unwrap();
+        page.add_block(&world.state, &block, &execution.outcomes).unwrap();
     }
     let mut merged = CarbonReport::default();
     pages.iter().flat_map(CarbonReport::rows).for_each(|row| merged.add_row(&row));

@@ -130,6 +130,7 @@ fn operation(action: &Action, people: &[SecretKey], now: u64) -> Operation {
             amount_per_part: Uftns(*amount),
             reserve_per_part: Uftns(*amount),
             release_deadline: mesh30k_ledger::types::TimeMs(now + ms),
+            mandate: None,
         }),
         Action::Propose => {
             let change = ParameterChange { parameter: Parameter::HoldMarginMs, value: 1 };

@@ -142,8 +142,9 @@ fn later_changes_do_not_exhaust_reserve() {
         parts: 1,
         amount_per_part: PART,
         // This covers the carbon charge but not a premium.
-        reserve_per_part: Uftns(713),
+        reserve_per_part: Uftns(1_500),
         release_deadline: world.now().plus_ms(600_000),
+        mandate: None,
     };
     assert!(RESERVE > open.reserve_per_part);
     let (escrow, _) = world.must(&alice(), Operation::EscrowOpen(open));

@@ -139,10 +139,12 @@ fn done(world: &mut World, from: &SecretKey, units: u64, renewable_ppm: u32) -> 
         amount_per_part: most,
         reserve_per_part: most,
         release_deadline: world.now().plus_ms(2 * DAY_MS),
+        mandate: None,
     };
     let (escrow, _) = world.must(from, Operation::EscrowOpen(open));
     let fuel = units * 1_000_000;
-    let report = TaskReport { task, fuel, energy_mj: 0, carbon_ug: 0, renewable_ppm, ..report(0) };
+    let report =
+        TaskReport { task, fuel, price: Uftns(units * 1_000), energy_mj: 0, carbon_ug: 0, renewable_ppm, ..report(0) };
     Operation::EscrowRelease(EscrowRelease { escrow, receipt: receipt(world, report) })
 }
 

@@ -188,7 +188,7 @@ fn escrow_pays_per_part_and_refunds_rest() {
     let Outcome::Executed { fee, effect: Effect::PartReleased(PartReleased { price, returned, .. }) } = outcome else {
         panic!("{outcome:?}")
     };
-    // Base: 4.5 million fuel is 5 units at 1,000. Carbon: 7,125 ug at 0.1 FTNS/g is 712.5, rounded up. Alice is on the
+    // Base: the signed price of 5,000. Carbon: 7,125 ug at 0.1 FTNS/g is 712.5, rounded up. Alice is on the
     // access list (30 % discount). The energy is 25 % renewable, so the green discount is 15 % / 4 of the base.
     assert_eq!((price.base, price.carbon, price.premium), (Uftns(5_000), Uftns(713), Uftns(0)));
     assert_eq!((price.discount, price.green, price.total), (Uftns(1_500), Uftns(187), Uftns(4_026)));
@@ -215,7 +215,7 @@ fn invalid_receipts_are_not_paid() {
         ("WrongTask", |r| r.task = Hash::ZERO),
         ("WrongModule", |r| r.module = Hash::ZERO),
         ("UnknownPart", |r| r.part = 3),
-        ("TaskFailed", |r| r.exit_code = 1),
+        ("PriceAboveLimit", |r| r.price = Uftns(10_001)),
         ("UnknownAgent", |r| r.agent = AgentId(99)),
         ("WrongHost", |r| r.host = NodeId(2)),
         ("BadAgentSignature", |r| r.agent = AgentId(2)),

@@ -189,7 +189,7 @@ fn host_is_removed_after_thirty_days_absent() {
     let mut world = world();
     day(&mut world, &[]);
     let before = node(&world, 5).unwrap();
-    let offered = |world: &World| query::capability(&world.state, Capabilities::COMPUTE).unwrap().unwrap().agents;
+    let offered = |world: &World| query::agents_of_sector(&world.state, SECTOR).unwrap().len();
     let quota = |world: &World| query::quota(&world.state, &before.account, Capabilities::COMPUTE).unwrap().unwrap();
     assert_eq!(offered(&world), 25);
     for away in 0..30 {

@@ -1,4 +1,4 @@
-//! List queries for claims, auctions and contributions: results are complete, sorted by id, and flagged when truncated.
+//! List queries for auctions and contributions: results are complete, sorted by id, and flagged when truncated.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,7 @@ fn auctions_paginate_and_content_lists_by_owner() {
         task: Hash::of(b"task"),
         module: Hash::of(b"module"),
         max_price: Uftns(50_000),
-        reserve: Uftns(5_000),
+        reserve: Uftns(7_500),
         commit_until: now.plus_ms(50_000),
         reveal_until: now.plus_ms(60_000),
         release_deadline: now.plus_ms(100_000),
@@ -80,7 +80,6 @@ fn auctions_paginate_and_content_lists_by_owner() {
     let all = query::auctions(&world.state, &Hash::ZERO, 9).unwrap();
     assert_eq!(all.len(), 3);
     assert_eq!(query::auctions(&world.state, &all[1].0, 9).unwrap(), all[1..], "from a name on, that one included");
-    assert!(query::open_claims(&world.state, 9).unwrap().rows.is_empty());
 
     let share = |key, ppm| ContentShare { owner: id_of(key), ppm };
     let (alice, bob) = (alice(), bob());

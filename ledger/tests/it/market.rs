@@ -5,30 +5,19 @@ use crate::common::{self, World, alice, bob, id_of, key, operator};
 use mesh30k_ledger::features::content::{ContentParent, ContentShare, IMPACT_OF_USE};
 use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReport};
 use mesh30k_ledger::features::market::{EnergySource, ListingKind, ListingTerms, Safety};
-use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
-use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, Uftns};
 use proptest::prelude::*;
 
-const WINDOW_MS: u64 = 10_000;
-const RULING_MS: u64 = 20_000;
 const LATER_MS: u64 = 600_000;
 
-/// Returns a ledger in which node 1 has agents and a bond, and Bob owns a paper derived from node 3's data.
+/// Returns a ledger in which node 1 has agents, and Bob owns a paper derived from node 3's data.
 fn market() -> World {
-    let mut genesis = common::genesis();
-    for (parameter, value) in [(Parameter::ChallengeMs, WINDOW_MS), (Parameter::RulingMs, RULING_MS)] {
-        genesis.parameters.0.insert(parameter, value);
-    }
-    let mut world = mesh(World::of(genesis));
-    for who in [key(1), bob()] {
-        world.must(&who, Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns(10_000_000) }));
-    }
+    let mut world = mesh(World::new());
     let content = |name: &[u8], who: &SecretKey, parents| {
         let owners = vec![ContentShare { owner: id_of(who), ppm: 1_000_000 }];
         Operation::RegisterContent(RegisterContent {
@@ -118,32 +107,15 @@ fn accepted_order_pays_commission_owner_and_parents() {
 }
 
 #[test]
-fn claimed_delivery_is_paid_unless_panel_refuses() {
+fn unaccepted_order_is_refunded_at_deadline() {
     let mut world = market();
     let listing = list(&mut world, &bob(), ListingKind::Data, b"paper", 1_000);
-    let (silent, disputed) = (order(&mut world, &alice(), listing, None), order(&mut world, &alice(), listing, None));
-    for order in [silent, disputed] {
-        world.must(&bob(), Operation::ClaimDelivery(ClaimDelivery { order }));
-    }
-    let again = world.one(&bob(), Operation::ClaimDelivery(ClaimDelivery { order: silent }));
-    assert!(matches!(again.rejection(), Some(Rejection::AlreadyDone(_))));
-    world.must(&alice(), Operation::DisputeClaim(DisputeClaim { escrow: disputed, part: 0 }));
-    world.run(10, vec![]);
-    let panel = query::claim(&world.state, &disputed, 0).unwrap().unwrap().panel;
-    for judge in (2..=4).map(key).filter(|key| panel.contains(&id_of(key))).take(2) {
-        world.must(&judge, Operation::RuleClaim(RuleClaim { escrow: disputed, part: 0, pay: false }));
-    }
-    let before = world.balance(&id_of(&bob()));
-    let due = world.run(WINDOW_MS, vec![]).1.due;
-    assert!(
-        due.iter().any(|event| matches!(event, DueEvent::ClaimPaid { escrow, .. } if *escrow == silent)),
-        "{due:?}"
-    );
-    // Of the 990 left after the commission, 20 % goes to the owner of the data.
-    assert_eq!(world.balance(&id_of(&bob())), before + 792);
-    assert_eq!(score(&world, &bob()), 500 - 100 + 2);
+    let order = order(&mut world, &alice(), listing, None);
+    let own = world.one(&bob(), Operation::AcceptDelivery(AcceptDelivery { order }));
+    assert!(matches!(own.rejection(), Some(Rejection::NotOpener { .. })), "{own:?}");
     world.run(LATER_MS, vec![]);
-    assert_eq!(query::escrow(&world.state, &disputed).unwrap().unwrap().status, EscrowStatus::Refunded);
+    assert_eq!(query::escrow(&world.state, &order).unwrap().unwrap().status, EscrowStatus::Refunded);
+    assert_eq!(score(&world, &bob()), 500);
     assert_eq!(open_orders(&world, &listing), 0, "an order that came back makes room");
 }
 
@@ -164,7 +136,7 @@ fn ordered_work_pays_listed_price_to_seller_only() {
     let Outcome::Executed { effect: Effect::PartReleased(PartReleased { price, .. }), fee } = &paid else {
         panic!("{paid:?}")
     };
-    // The listed price applies. At the unit price, this part would cost 5,000.
+    // The listed price applies. The receipt asks only 5,000.
     assert_eq!((price.base, price.fee), (Uftns(8_000), Uftns(80)));
     assert_eq!(world.balance(&id_of(&key(1))), before + 7_920 + fee.0 / 2);
     assert_eq!(open_orders(&world, &listing), 1, "a part is left");
@@ -178,8 +150,6 @@ fn ordered_work_pays_listed_price_to_seller_only() {
     let stolen = Operation::EscrowRelease(EscrowRelease { escrow: id, receipt: receipt(&world, report(0)) });
     let stolen = world.one(&alice(), stolen);
     assert!(matches!(stolen.rejection(), Some(Rejection::NotOwner { .. })), "{stolen:?}");
-    let claimed = Operation::ClaimPart(ClaimPart { escrow: id, receipt: receipt(&world, report(0)) });
-    assert!(matches!(world.one(&key(1), claimed).rejection(), Some(Rejection::NotOwner { .. })));
 }
 
 #[test]

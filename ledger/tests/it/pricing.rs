@@ -2,42 +2,27 @@
 
 use mesh30k_ledger::features::content::{max_royalty_ppm, quality_ppm};
 use mesh30k_ledger::features::escrow::carbon_ug;
-use mesh30k_ledger::features::pricing::{ChargeTerms, Price, PriceInput, price};
+use mesh30k_ledger::features::pricing::{ChargeTerms, Price, PriceInput, price, quota_capped};
 use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::types::Uftns;
 use proptest::prelude::*;
 
 fn input() -> impl Strategy<Value = PriceInput> {
     let money = || prop_oneof![0..1_000_u64, 0..10_000_000_000_u64];
-    (
-        0..1_000_000_u64,
-        money(),
-        money(),
-        0..100_000_000_u64,
-        0..=1_000_000_u32,
-        any::<bool>(),
-        (money(), money()),
-        0..=300_000_u64,
-    )
-        .prop_map(
-            |(units, base, reserve, carbon_ug, renewable_ppm, access, (access_fund, carbon_pool), royalty_ppm)| {
-                PriceInput {
-                    units,
-                    unit_price: 1_000_000_000,
-                    covered_units: 0,
-                    covered_price: 0,
-                    base_limit: Uftns(base),
-                    limit: Uftns(base + reserve),
-                    carbon_ug,
-                    renewable_ppm,
-                    royalty_ppm,
-                    terms: terms(access),
-                    access,
-                    access_fund: Uftns(access_fund),
-                    carbon_pool: Uftns(carbon_pool),
-                }
-            },
-        )
+    (money(), money(), 0..100_000_000_u64, 0..=1_000_000_u32, any::<bool>(), (money(), money()), 0..=300_000_u64)
+        .prop_map(|(base, reserve, carbon_ug, renewable_ppm, access, (access_fund, carbon_pool), royalty_ppm)| {
+            PriceInput {
+                base: Uftns(base),
+                reserve: Uftns(reserve),
+                carbon_ug,
+                renewable_ppm,
+                royalty_ppm,
+                terms: terms(access),
+                access,
+                access_fund: Uftns(access_fund),
+                carbon_pool: Uftns(carbon_pool),
+            }
+        })
 }
 
 fn terms(access: bool) -> ChargeTerms {
@@ -49,15 +34,15 @@ fn of(input: &PriceInput) -> Price {
 }
 
 proptest! {
-    /// Covering more units with quota never raises the base price. The lower bound is the price with all units covered.
+    /// Quota never cuts a host below the reference price, and fully covered work never costs more than that.
     #[test]
-    fn quota_lowers_price_down_to_quota_price(
-        input in input(), covered_units in 0..1_100_000_u64, more in 0..1_000_u64, covered_price in 0..=1_000_000_000_u64
+    fn quota_caps_price_at_reference_price(
+        asked in 0..10_000_000_u64, units in 1..10_000_u64, covered in 0..10_000_u64, reference in 0..2_000_u64,
     ) {
-        let base = |covered_units| of(&PriceInput { covered_units, covered_price, ..input }).base.0;
-        prop_assert!(base(covered_units + more) <= base(covered_units));
-        let least = u128::from(input.units) * u128::from(covered_price) / 1_000_000;
-        prop_assert!(u128::from(base(covered_units)) >= least.min(u128::from(input.base_limit.0)));
+        let base = |covered| quota_capped(Uftns(asked), units, covered, Uftns(reference)).0;
+        let least = asked.min((units + 100) * reference);
+        prop_assert_eq!((base(0), base(units)), (asked, least));
+        prop_assert!((least..=asked).contains(&base(covered.min(units))));
     }
 
     #[test]
@@ -67,22 +52,19 @@ proptest! {
             [price.base, price.carbon, price.premium, price.royalty].iter().map(|sum| u128::from(sum.0)).sum::<u128>(),
             u128::from(price.total.0) + u128::from(price.discount.0) + u128::from(price.green.0)
         );
-        prop_assert!(price.total <= input.limit);
+        prop_assert!(price.carbon.0 + price.premium.0 + price.royalty.0 <= input.reserve.0);
         prop_assert!(price.discount <= input.access_fund && price.green <= input.carbon_pool);
         // The worker always receives the full base price.
-        prop_assert_eq!(price.base.0, (input.units * 1_000).min(input.base_limit.0));
+        prop_assert_eq!(price.base, input.base);
     }
 
-    /// The royalty is charged after all other amounts. It reduces no other party's payment and never exceeds the
-    /// royalty rate.
+    /// The royalty never exceeds its rate, and no footprint displaces it or the premium.
     #[test]
-    fn royalty_is_paid_only_by_requester(input in input()) {
-        let (with, without) = (of(&input), of(&PriceInput { royalty_ppm: 0, ..input }));
-        let base = u128::from(with.base.0);
-        prop_assert!(u128::from(with.royalty.0) <= base * u128::from(input.royalty_ppm) / 1_000_000);
-        prop_assert_eq!(with.total.0, without.total.0 + with.royalty.0);
-        let rest = Price { royalty: Uftns::ZERO, total: without.total, uncovered: without.uncovered, ..with };
-        prop_assert_eq!(rest, without);
+    fn royalty_and_premium_precede_carbon(input in input()) {
+        let (with, clean) = (of(&input), of(&PriceInput { carbon_ug: 0, ..input }));
+        prop_assert!(u128::from(with.royalty.0) <= u128::from(with.base.0) * u128::from(input.royalty_ppm) / 1_000_000);
+        prop_assert_eq!((with.royalty, with.premium), (clean.royalty, clean.premium));
+        prop_assert_eq!(with.total.0, clean.total.0 + with.carbon.0);
     }
 
     #[test]
@@ -107,16 +89,14 @@ proptest! {
     }
 
     #[test]
-    fn extremes_do_not_overflow(units: u64, unit_price: u64, base: u64, carbon_ug: u64, fund: u64) {
+    fn extremes_do_not_overflow(base: u64, carbon_ug: u64, fund: u64) {
         let mut parameters = Parameters::default();
         for parameter in Parameter::ALL {
             parameters.0.insert(*parameter, parameter.bounds().1);
         }
         let (base, fund) = (Uftns(base), Uftns(fund));
         let input = PriceInput {
-            units, unit_price, base_limit: base, limit: Uftns(u64::MAX), carbon_ug, renewable_ppm: 1_000_000,
-            covered_units: 0,
-            covered_price: 0,
+            base, reserve: Uftns(u64::MAX), carbon_ug, renewable_ppm: 1_000_000,
             royalty_ppm: u64::MAX,
             terms: ChargeTerms::now(&parameters, false, None),
             access: true, access_fund: fund, carbon_pool: fund,
@@ -126,26 +106,21 @@ proptest! {
 }
 
 proptest! {
-    /// If the ledger accepts a reserve both when opening an escrow and when releasing a part, the reserve covers every
-    /// charge.
+    /// An accepted reserve pays the premium and the royalty in full, and at least its carbon share of the footprint.
     #[test]
-    fn accepted_reserve_covers_every_charge(
+    fn accepted_reserve_cuts_only_carbon(
         input in input(), spare in 0..10_000_u64, royalty_ppm in 0..=200_000_u32, stars in 1..=5_u64, ratings in 0..1_000_u64,
     ) {
         let parameters = Parameters::default();
         let terms = ChargeTerms { royalty_ppm: max_royalty_ppm(royalty_ppm), ..input.terms };
-        let needed = terms.reserve(input.base_limit, &parameters);
+        let needed = terms.reserve(input.base, &parameters);
         let reserved = Uftns(needed.total().0 + spare);
         let asked = u64::from(royalty_ppm) * quality_ppm(stars * ratings, ratings) / 1_000_000;
-        let limit = Uftns(input.base_limit.0 + reserved.0);
-        let paid = of(&PriceInput { royalty_ppm: asked, limit, terms, ..input });
-        if terms.must_cover(input.base_limit, reserved, input.carbon_ug).is_ok() {
-            prop_assert_eq!(paid.uncovered, Uftns::ZERO);
-            prop_assert_eq!(paid.carbon, terms.carbon(input.carbon_ug));
-            prop_assert_eq!(paid.premium, if input.access { Uftns::ZERO } else { terms.premium(paid.base) });
-        } else {
-            prop_assert!(terms.carbon(input.carbon_ug) > needed.carbon, "what is reckoned with always fits");
-        }
+        let paid = of(&PriceInput { royalty_ppm: asked, reserve: reserved, terms, ..input });
+        let carbon = terms.carbon(input.carbon_ug);
+        prop_assert_eq!(paid.carbon.0 + paid.uncovered.0, carbon.0);
+        prop_assert!(paid.carbon >= carbon.min(needed.carbon));
+        prop_assert_eq!(paid.premium, terms.premium(paid.base));
     }
 }
 

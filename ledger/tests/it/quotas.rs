@@ -2,6 +2,7 @@
 
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{World, alice, bob, genesis, id_of, key, operator, region};
+use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::features::quota::{QuotaRecord, TakenQuota};
 use mesh30k_ledger::keys::SecretKey;
@@ -17,14 +18,9 @@ const PERIOD_MS: u64 = 86_400_000;
 /// The quota that node 1 gets for its 40 agents.
 const BROUGHT: u64 = 40 * 4_800;
 
-/// Returns a ledger in which work always costs twice the reference price.
 fn world() -> World {
     let mut genesis = genesis();
-    for (parameter, value) in
-        [(Parameter::PeakPpm, 1_000_000), (Parameter::PeakFromHour, 0), (Parameter::PeakToHour, 24)]
-    {
-        genesis.parameters.0.insert(parameter, value);
-    }
+    genesis.parameters.0.insert(Parameter::QuotaAgentUnits, 4_800);
     mesh(World::of(genesis))
 }
 
@@ -68,15 +64,30 @@ fn covered_units_cost_at_most_reference_price() {
     let task = open(&mut world, 3, PERIOD_MS / 2);
     assert!(reserve(&mut world, &alice(), task, 8).is_executed());
     assert_eq!((quota(&world, &alice()).free(), quota(&world, &alice()).tradeable()), (0, 0));
+    assert_eq!(query::quota_price(&world.state, &task).unwrap(), Some(Uftns(1)));
     // Each part is five units. Quota covers all of the first part, three units of the second and none of the third.
     let paid: Vec<u64> = (0..3).map(|part| release(&mut world, task, part)).collect();
-    assert!(paid[0] == 5_000 && paid[1] < 7_001 && paid[1] > 6_990 && paid[2] > 9_990, "{paid:?}");
+    // The reference price is 1 uFTNS, and the host may also charge for 100 units of overhead.
+    assert_eq!(paid, [105, 2_000 + 103, 5_000]);
+    assert_eq!(query::quota_price(&world.state, &task).unwrap(), None);
     let after = quota(&world, &alice());
     assert_eq!((after.used, after.reserved.len(), after.free()), (8, 0, 0));
     // Used quota becomes available again in the next period.
     world.run(PERIOD_MS, vec![]);
     let task = open(&mut world, 1, PERIOD_MS / 2);
     assert!(reserve(&mut world, &alice(), task, 8).is_executed());
+}
+
+#[test]
+fn quota_does_not_cut_price_of_unmetered_work() {
+    let mut world = world();
+    give(&mut world, &alice(), 8, None);
+    let escrow = open(&mut world, 2, PERIOD_MS / 2);
+    assert!(reserve(&mut world, &alice(), escrow, 8).is_executed());
+    let receipt = receipt(&world, TaskReport { fuel: 0, ..report(0) });
+    let (_, paid) = world.must(&alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt }));
+    let Outcome::Executed { effect: Effect::PartReleased(released), .. } = paid else { panic!("{paid:?}") };
+    assert_eq!((released.price.base, quota(&world, &alice()).used), (Uftns(5_000), 0));
 }
 
 #[test]
@@ -167,6 +178,7 @@ fn flood(until: TimeMs, world: &mut World) -> (EscrowId, EscrowId, EscrowId) {
             amount_per_part: Uftns(10_000),
             reserve_per_part: Uftns(5_000),
             release_deadline: world.now().plus_ms(20 * PERIOD_MS),
+            mandate: None,
         };
         let (escrow, _) = world.must(&key(1), Operation::EscrowOpen(op));
         assert!(reserve(world, &key(1), escrow, units).is_executed());
@@ -213,7 +225,7 @@ fn emergency_draws_from_lowest_priority_first() {
     assert_eq!((quota(&world, &key(1)).yielded, quota(&world, &alice()).drawn), (70, 70));
     assert!(matches!(draw(&mut world, relief, 1).rejection(), Some(Rejection::AlreadyDone(_))));
     assert!(matches!(reserve(&mut world, &alice(), relief, 0).rejection(), Some(Rejection::AlreadyDone(_))));
-    assert_eq!(release(&mut world, relief, 0), 5_000);
+    assert_eq!(release(&mut world, relief, 0), 105);
     // The emergency expires. All drawn quota is returned, including the units that the relief task used.
     world.run(2 * PERIOD_MS + 1, vec![]);
     assert!(is_back(&world, mining, luxury), "{:?}", quota(&world, &key(1)));

@@ -54,13 +54,13 @@ fn royalties_accrue_and_are_collected_with_parents() {
         pay(&mut world, &alice(), escrow, part);
     }
     let third = pay(&mut world, &alice(), escrow, 2);
-    // The base is 5 units at 1,000, less the volume discount for the 10 earlier units. The royalty is 10 % of it.
-    assert_eq!((third.base, third.royalty), (Uftns(4_999), Uftns(499)));
-    assert_eq!(third.total.0, third.base.0 + third.carbon.0 + 499 - third.discount.0 - third.green.0);
+    // The royalty is 10 % of the base.
+    assert_eq!((third.base, third.royalty), (Uftns(5_000), Uftns(500)));
+    assert_eq!(third.total.0, third.base.0 + third.carbon.0 + 500 - third.discount.0 - third.green.0);
     let totals = query::totals(&world.state).unwrap();
-    assert_eq!(totals.escrows, Uftns(1_499), "royalties stay in escrow until collected");
+    assert_eq!(totals.escrows, Uftns(1_500), "royalties stay in escrow until collected");
     let module = record(&world, b"module");
-    assert_eq!((module.uses, module.earned, module.earned_uses), (3, Uftns(1_499), 3));
+    assert_eq!((module.uses, module.earned, module.earned_uses), (3, Uftns(1_500), 3));
 
     let (owner, parent) = (world.balance(&id_of(&bob())), world.balance(&id_of(&key(3))));
     let collected = collect(&mut world, b"module");
@@ -70,9 +70,9 @@ fn royalties_accrue_and_are_collected_with_parents() {
     else {
         panic!("{collected:?}")
     };
-    assert_eq!((amount, uses, reached), (Uftns(1_499), 3, 2));
+    assert_eq!((amount, uses, reached), (Uftns(1_500), 3, 2));
     assert_eq!(world.balance(&id_of(&bob())) - owner, 1_200);
-    assert_eq!(world.balance(&id_of(&key(3))) - parent, 299);
+    assert_eq!(world.balance(&id_of(&key(3))) - parent, 300);
     assert_eq!(query::totals(&world.state).unwrap().escrows, Uftns::ZERO);
     assert_eq!(record(&world, b"data").cited, 3, "one citation a use, not a collection");
     assert!(matches!(collect(&mut world, b"module").rejection(), Some(Rejection::AlreadyDone(_))));
@@ -96,21 +96,15 @@ fn ratings_scale_royalty_and_reserve_covers_it() {
         amount_per_part: PART,
         reserve_per_part: Uftns::ZERO,
         release_deadline: world.now().plus_ms(60_000),
+        mandate: None,
     };
-    // The reserve must cover a 20 % premium (Bob is not on the access list), a royalty of up to 15 %, and the estimated
-    // carbon of 5 units.
+    // The reserve must cover a 20 % premium (Bob is not on the access list), a royalty of up to 15 %, and 15 % for
+    // carbon.
     let open = |reserve| EscrowOpen { amount_per_part: Uftns(5_000), reserve_per_part: Uftns(reserve), ..op.clone() };
-    let (needed, reserved) = (Uftns(1_000 + 750 + 25), Uftns(1_774));
-    let short = world.one(&bob(), Operation::EscrowOpen(open(1_774)));
+    let (needed, reserved) = (Uftns(1_000 + 750 + 750), Uftns(2_499));
+    let short = world.one(&bob(), Operation::EscrowOpen(open(2_499)));
     assert_eq!(short.rejection(), Some(&Rejection::ReserveShort { needed, reserved }));
-    let (tight, _) = world.must(&bob(), Operation::EscrowOpen(open(1_775)));
-    // The part emitted more than estimated, so this reserve cannot pay for its 7,125 ug.
-    let receipt = receipt(&world, report(0));
-    let release = |escrow| Operation::EscrowRelease(EscrowRelease { escrow, receipt });
-    let short = world.one(&bob(), release(tight));
-    let (needed, reserved) = (Uftns(1_000 + 750 + 713), Uftns(1_775));
-    assert_eq!(short.rejection(), Some(&Rejection::ReserveShort { needed, reserved }));
-    let (enough, _) = world.must(&bob(), Operation::EscrowOpen(open(2_463)));
+    let (enough, _) = world.must(&bob(), Operation::EscrowOpen(open(2_500)));
     let price = pay(&mut world, &bob(), enough, 0);
     assert_eq!((price.base, price.premium, price.carbon), (Uftns(5_000), Uftns(1_000), Uftns(713)));
     assert_eq!((price.royalty, price.uncovered), (Uftns(527), Uftns::ZERO));
@@ -166,6 +160,7 @@ fn self_citations_add_no_impact() {
         amount_per_part: Uftns(5_000),
         reserve_per_part: Uftns(5_000),
         release_deadline: world.now().plus_ms(600_000),
+        mandate: None,
     };
     let (own, _) = world.must(&bob(), Operation::EscrowOpen(own));
     let others = open(&mut world, 1, 600_000);

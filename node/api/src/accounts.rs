@@ -22,8 +22,10 @@ pub struct AccountRow {
     /// Remaining starter grant. The grant can only pay fees.
     #[serde(default)]
     pub grant_uftns: Uftns,
-    /// Nonce that the account's next transaction must use.
+    /// Nonce of the next transaction that the ledger will execute for the account.
     pub next_nonce: u64,
+    /// Nonce to use for a new transaction: the lowest one that is neither used nor pending on this node.
+    pub pending_nonce: u64,
     /// Height of the block at which this data was read.
     pub height: Height,
 }

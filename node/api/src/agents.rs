@@ -1,14 +1,16 @@
 //! `/v1/agents`: the agents attached to this node. Every request requires the owner token.
 
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
+use mesh30k_tasks_core::attached::AllowList;
+use mesh30k_tasks_core::attached::payload::{self, PayloadError};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::skill::Skill;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Request body of `POST /v1/agents`: the agent to attach.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "AgentDeclaration")]
 pub struct Declaration {
@@ -21,12 +23,17 @@ pub struct Declaration {
     /// Lease duration in milliseconds. The agent's program must send a heartbeat within this interval.
     pub lease_ms: u64,
     pub energy: EnergySource,
+    /// Who may call the agent: at most 64 entries. The default is anyone.
+    #[serde(default)]
+    pub allow: AllowList,
 }
 
 /// Response of `POST /v1/agents`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachAnswer {
     pub agent: AgentId,
+    /// The account of the agent's node: the second half of the full name `name@account`.
+    pub owner: AccountId,
     /// Bearer token that grants access to this agent's jobs only. It is returned only once.
     pub token: String,
 }
@@ -36,6 +43,10 @@ pub struct AttachAnswer {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AttachedRow {
     pub name: AgentName,
+    /// The account of the agent's node: the second half of the full name `name@account`.
+    pub owner: AccountId,
+    /// Who may call the agent.
+    pub allow: AllowList,
     pub agent: AgentId,
     pub skill: Skill,
     pub price_uftns: Uftns,
@@ -52,6 +63,14 @@ pub struct AttachedRow {
     pub work_us: Option<(u64, u64)>,
 }
 
+impl AttachedRow {
+    /// Returns `name@account`, which no other owner can use.
+    #[must_use]
+    pub fn full_name(&self) -> String {
+        format!("{}@{}", self.name, self.owner)
+    }
+}
+
 /// One row of `GET /v1/agents/{name}/logs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogRow {
@@ -61,18 +80,75 @@ pub struct LogRow {
 
 /// Request body of `POST /v1/agents/{name}/trial`: an unpaid test job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[serde(try_from = "TrialRequestJson", into = "TrialRequestJson")]
 pub struct TrialRequest {
-    pub input: String,
+    pub input: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct TrialRequestJson {
+    /// The input as text. Exactly one of `input` and `input_base64` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    input: Option<String>,
+    /// The input in Base64. Use it for bytes that are not UTF-8, and for text that takes more than 3 MiB in JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    input_base64: Option<String>,
+}
+
+impl From<TrialRequest> for TrialRequestJson {
+    fn from(TrialRequest { input }: TrialRequest) -> Self {
+        let (input, input_base64) = payload::to_fields(input);
+        Self { input, input_base64 }
+    }
+}
+
+impl TryFrom<TrialRequestJson> for TrialRequest {
+    type Error = PayloadError;
+
+    fn try_from(TrialRequestJson { input, input_base64 }: TrialRequestJson) -> Result<Self, PayloadError> {
+        Ok(Self { input: payload::from_fields("input", input, input_base64)? })
+    }
 }
 
 /// Result of a test job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "TrialAnswerJson", into = "TrialAnswerJson")]
 pub struct TrialAnswer {
-    pub output: String,
+    pub output: Vec<u8>,
     pub wall_us: u64,
     /// The amount that the job would have earned.
     pub price_uftns: Uftns,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct TrialAnswerJson {
+    /// The output as text. Exactly one of `output` and `output_base64` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    output: Option<String>,
+    /// The output in Base64. Use it for bytes that are not UTF-8, and for text that takes more than 3 MiB in JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    output_base64: Option<String>,
+    wall_us: u64,
+    /// The amount that the job would have earned.
+    price_uftns: Uftns,
+}
+
+impl From<TrialAnswer> for TrialAnswerJson {
+    fn from(TrialAnswer { output, wall_us, price_uftns }: TrialAnswer) -> Self {
+        let (output, output_base64) = payload::to_fields(output);
+        Self { output, output_base64, wall_us, price_uftns }
+    }
+}
+
+impl TryFrom<TrialAnswerJson> for TrialAnswer {
+    type Error = PayloadError;
+
+    fn try_from(
+        TrialAnswerJson { output, output_base64, wall_us, price_uftns }: TrialAnswerJson,
+    ) -> Result<Self, PayloadError> {
+        Ok(Self { output: payload::from_fields("output", output, output_base64)?, wall_us, price_uftns })
+    }
 }
 
 /// One row of `GET /v1/checkpoints`: the stored checkpoint of one agent.

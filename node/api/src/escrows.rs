@@ -8,8 +8,6 @@ use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, NodeId, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::claims::ClaimRow;
-
 /// Response of `GET /v1/escrows/{id}`: an escrow and its related records.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowAnswer {
@@ -26,8 +24,6 @@ pub struct EscrowAnswer {
     pub purpose: Option<PurposeRecord>,
     /// Compute quota borrowed from less urgent tasks during an emergency.
     pub draw: Option<QuotaDraw>,
-    /// Claims on the escrow's parts, sorted by part number.
-    pub claims: Vec<ClaimRow>,
 }
 
 /// The designated payee of an escrow. No other account can be paid from it.

@@ -1,6 +1,6 @@
 //! `/v1/mesh`: sectors, clusters and agents. Status and latency come from each sector's agent registry.
 
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
+use mesh30k_ledger::types::{AccountId, AgentClass, AgentId, ClusterId, NodeId, Region, Scope, SectorId};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_membership_core::impedance::Bottleneck;
 use mesh30k_membership_core::registry::Extreme;
@@ -105,6 +105,8 @@ pub struct FoundRow {
     pub agent: AgentId,
     /// The name given by the owner, if the agent is attached.
     pub name: Option<AgentName>,
+    /// The account of the agent's node: the second half of the full name `name@account`.
+    pub owner: AccountId,
     pub class: AgentClass,
     pub host: NodeId,
     /// The agent's cluster.

@@ -9,8 +9,6 @@ use serde::{Deserialize, Serialize};
 pub struct ReserveAnswer {
     /// Minimum total. The ledger rejects a smaller reserve.
     pub needed_uftns: Uftns,
-    /// Recommended total. It adds a margin for hosts with a higher carbon intensity than estimated.
-    pub advised_uftns: Uftns,
     /// Amount reserved for the premium, assuming that the task part costs its full price.
     pub premium_uftns: Uftns,
     /// Amount reserved for the WebAssembly module's royalty.

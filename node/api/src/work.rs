@@ -1,11 +1,16 @@
 //! `/v1/work`: the job protocol for attached programs. Every request requires the agent's token.
 
+use std::num::NonZeroU8;
+
+use mesh30k_tasks_core::attached::payload::{self, PayloadError};
 use mesh30k_tasks_core::attached::{LeaseId, Offer, Usage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum size of an agent's state, in bytes.
 pub const STATE_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of the stderr that a failed program returns to the requester, in bytes. The end is kept.
+pub const STDERR_BYTES_MAX: usize = 4 << 10;
 
 /// Response of `POST /v1/work/next`. The response is `null` if no job arrived before the timeout.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -30,11 +35,39 @@ pub struct HeartbeatRequest {
 
 /// Request body of `POST /v1/work/{lease}/done` and `/ready`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[serde(try_from = "DoneRequestJson", into = "DoneRequestJson")]
 pub struct DoneRequest {
-    pub output: String,
+    pub output: Vec<u8>,
     /// Token usage, if the agent is a language model.
     pub usage: Option<Usage>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct DoneRequestJson {
+    /// The output as text. Exactly one of `output` and `output_base64` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    output: Option<String>,
+    /// The output in Base64. Use it for bytes that are not UTF-8, and for text that takes more than 3 MiB in JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    output_base64: Option<String>,
+    /// Token usage, if the agent is a language model.
+    usage: Option<Usage>,
+}
+
+impl From<DoneRequest> for DoneRequestJson {
+    fn from(DoneRequest { output, usage }: DoneRequest) -> Self {
+        let (output, output_base64) = payload::to_fields(output);
+        Self { output, output_base64, usage }
+    }
+}
+
+impl TryFrom<DoneRequestJson> for DoneRequest {
+    type Error = PayloadError;
+
+    fn try_from(DoneRequestJson { output, output_base64, usage }: DoneRequestJson) -> Result<Self, PayloadError> {
+        Ok(Self { output: payload::from_fields("output", output, output_base64)?, usage })
+    }
 }
 
 /// Response of `POST /v1/work/{lease}/ready`. The node sends it shortly before the event's target time T, or
@@ -49,11 +82,13 @@ pub struct ReadyAnswer {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FailRequest {
-    /// Failure reason, which is shown to the requester.
+    /// Failure reason, which is shown to the requester. With `exit_code`, it is the last 4 KiB of the program's stderr.
     pub reason: String,
     /// True if the job should be retried on another agent.
     #[serde(default)]
     pub retry: bool,
+    /// The program's non-zero exit code, if it ran to its end. The requester's command exits with the same code.
+    pub exit_code: Option<NonZeroU8>,
 }
 
 /// Request body of `POST /v1/work/{lease}/state`. The node responds once the state is on disk.

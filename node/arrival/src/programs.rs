@@ -1,13 +1,16 @@
 //! The interface between events and the programs attached to this node.
 
 use mesh30k_arrival_core::council::{Absence, ParticipantId};
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AccountId, AgentId};
 use tokio::sync::watch;
 
 /// Access to the attached programs. Methods must answer from memory and must not block.
 pub trait Programs: Send + Sync + 'static {
     /// Returns the agent's program, if one is connected.
     fn program(&self, agent: AgentId) -> Option<Program>;
+
+    /// Returns whether the agent accepts work from `caller`.
+    fn allows(&self, agent: AgentId, caller: &AccountId) -> bool;
 
     /// Asks a program to prepare its answer. The implementation later passes the answer to `ArrivalHandle::answer`.
     ///

@@ -240,7 +240,7 @@ impl Epochs {
         let Some(tip) = sync.run().await else { return false };
         tracing::info!(height = %tip.height, "state synced from a certified snapshot");
         ledger.refresh_roster();
-        ledger.set_tip(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
+        ledger.skip_to(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
         true
     }
 }

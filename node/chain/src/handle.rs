@@ -7,10 +7,12 @@ mod intake;
 mod proofs;
 mod replay;
 mod waiting;
+mod wallet;
 
 pub(crate) use intake::Origin;
 pub use intake::SubmitError;
 pub use proofs::StateProofError;
+pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +27,7 @@ use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
 use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{ChangeSet, StateError, StateRead};
@@ -37,6 +40,7 @@ use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{clock, lanes};
 use tokio::sync::{Notify, watch};
 
+use self::wallet::WalletState;
 use super::evidence::EvidenceStore;
 use super::halt;
 use super::missed_votes::MissedVoteTracker;
@@ -110,6 +114,9 @@ struct Inner {
     /// Monotonic time at which the last block became final on this node. Initially the node's start time.
     final_at_ms: AtomicU64,
     height_at_start: Height,
+    /// This process has published every block above this height. Snapshot sync skips blocks and raises it.
+    complete_above: AtomicU64,
+    wallet: WalletState,
     halted: ArcSwapOption<String>,
     /// The reason why this validator stopped signing, or `None` if it has not stopped.
     silent: ArcSwapOption<String>,
@@ -124,7 +131,7 @@ struct Inner {
 
 /// A cloneable handle to this node's ledger, for reading state and submitting transactions.
 #[derive(Clone)]
-pub struct LedgerHandle(Arc<Inner>);
+pub struct LedgerHandle(Arc<Inner>, NodeWallet);
 
 /// The inputs for creating a [`LedgerHandle`].
 pub(crate) struct HandleParts {
@@ -140,11 +147,13 @@ pub(crate) struct HandleParts {
     pub(crate) submissions: SubmissionQueue,
     pub(crate) disk: DiskHandle,
     pub(crate) supported_version: u64,
+    /// The key of the node's account.
+    pub(crate) account_key: SecretKey,
 }
 
 impl LedgerHandle {
     pub(crate) fn new(parts: HandleParts) -> Self {
-        Self(Arc::new(Inner {
+        let inner = Arc::new(Inner {
             context: parts.genesis.context(),
             genesis: parts.genesis,
             checkpoint: parts.checkpoint,
@@ -160,6 +169,8 @@ impl LedgerHandle {
             proposer: AtomicU64::new(0),
             finals: watch::Sender::new(parts.tip),
             height_at_start: parts.tip.height,
+            complete_above: AtomicU64::new(parts.tip.height.0),
+            wallet: WalletState::new(parts.account_key),
             final_at_ms: AtomicU64::new(clock::monotonic().0),
             halted: ArcSwapOption::empty(),
             silent: ArcSwapOption::empty(),
@@ -170,7 +181,14 @@ impl LedgerHandle {
             metrics: parts.metrics,
             disk: parts.disk,
             supported_version: parts.supported_version,
-        }))
+        });
+        Self(Arc::clone(&inner), NodeWallet(inner))
+    }
+
+    /// Returns the wallet of the node's own account.
+    #[must_use]
+    pub const fn wallet(&self) -> &NodeWallet {
+        &self.1
     }
 
     #[must_use]
@@ -430,7 +448,13 @@ impl LedgerHandle {
         }
     }
 
-    pub(crate) fn set_tip(&self, tip: FinalBlockTip) {
+    /// Publishes the tip of an installed snapshot.
+    pub(crate) fn skip_to(&self, tip: FinalBlockTip) {
+        self.0.complete_above.store(tip.height.0, Ordering::Release);
+        self.set_tip(tip);
+    }
+
+    fn set_tip(&self, tip: FinalBlockTip) {
         self.0.final_at_ms.store(clock::monotonic().0, Ordering::Relaxed);
         self.0.finals.send_replace(tip);
     }

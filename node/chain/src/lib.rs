@@ -13,6 +13,7 @@
 //!   ledger.
 //! - [`LedgerHandle`] is the interface for the rest of the node: it reads final state, submits transactions, waits for
 //!   finality and builds proofs.
+//! - [`NodeWallet`] signs every transaction from the node's own account and assigns its nonce.
 //! - [`Announcer`] validates gossiped blocks.
 //! - [`SyncRequest`], [`TxMessage`] and [`ValidatorNotice`] are the messages between nodes.
 //!
@@ -29,6 +30,7 @@
 
 mod announcer;
 pub mod archive;
+pub mod backoff;
 pub mod base_services;
 mod censorship;
 pub mod disk;
@@ -42,7 +44,6 @@ mod manifest_parts;
 mod missed_votes;
 mod observer;
 pub mod offences;
-pub mod own;
 mod peers;
 mod recent;
 pub mod recovery;
@@ -65,7 +66,10 @@ pub use mesh30k_chain_core::{LedgerStore, Mempool, MempoolError, SignatureCache,
 pub use announcer::Announcer;
 pub use evidence::{EvidenceKind, EvidenceRow, EvidenceState};
 pub use halt::read as halt_report;
-pub use handle::{ChainStatus, FinalBlockTip, LedgerHandle, StateProofError, SubmitError, TxStatus, halt_path};
+pub use handle::{
+    ChainStatus, Executed, FinalBlockTip, LedgerHandle, NodeWallet, NonceReservation, StateProofError, SubmitError,
+    TxStatus, VALIDITY_MS, WalletError, halt_path,
+};
 pub use sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
 pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_sign_log, start};
 pub use wire::{Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, ValidatorNotice};

@@ -163,6 +163,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         submissions,
         disk,
         supported_version: settings.supported_version(),
+        account_key: identity.account(),
     });
     handle.refresh_roster();
     let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);
@@ -252,10 +253,8 @@ impl LedgerService {
         let sink = AnnouncementSink { ledger: handle.clone(), feeder: epochs.feeder.clone() };
         spawn_restarted("sync", (sync, control.accept(lanes::SYNC)?), |(sync, inbox)| Box::pin(sync.run(inbox)));
         spawn_critical("submission-queue", submission_queue::run(requests, handle.clone()));
-        spawn_critical("evidence", evidence::run_submitter(handle.clone(), key.clone()));
-        spawn_restarted("upgrades", (handle.clone(), key.clone()), |(ledger, key)| {
-            Box::pin(upgrade::watch(ledger, key))
-        });
+        spawn_critical("evidence", evidence::run_submitter(handle.clone()));
+        spawn_restarted("upgrades", handle.clone(), |ledger| Box::pin(upgrade::watch(ledger)));
         let (sponsoring, asked) = SponsorQueue::new();
         let sponsor = SponsorService::new(asked, handle.clone(), key);
         spawn_restarted("sponsor", sponsor, |sponsor| Box::pin(sponsor.run()));

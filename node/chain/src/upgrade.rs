@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use mesh30k_ledger::features::upgrades::{Outdated, PendingUpgrade};
-use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, SignalVersion};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::{clock, shared_tick};
 
-use super::handle::LedgerHandle;
-use super::own::pause_ms;
+use super::backoff::pause_ms;
+use super::handle::{Executed, LedgerHandle};
 
 /// Interval between checks for a pending upgrade.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -67,8 +66,8 @@ impl LedgerHandle {
 /// Watches for approved protocol upgrades. If this node does not support the new version, it logs a warning. Otherwise,
 /// if it is a validator, it submits a readiness signal.
 ///
-/// `key` belongs to the node's account. Nothing is submitted without a pending upgrade.
-pub(crate) async fn watch(ledger: &LedgerHandle, key: &SecretKey) {
+/// Nothing is submitted without a pending upgrade.
+pub(crate) async fn watch(ledger: &LedgerHandle) {
     let (mut warned, mut tries) = (None, 0_u32);
     loop {
         shared_tick::sleep(CHECK_INTERVAL).await;
@@ -81,9 +80,9 @@ pub(crate) async fn watch(ledger: &LedgerHandle, key: &SecretKey) {
             tries = 0;
             continue;
         };
-        match ledger.submit_own(key, Operation::SignalVersion(signal)) {
-            Ok(id) => {
-                tracing::info!(version = signal.version, %id, "signalled the supported protocol version")
+        match ledger.wallet().execute(Operation::SignalVersion(signal), |_| ()).await {
+            Ok(Executed { id, outcome, .. }) => {
+                tracing::info!(version = signal.version, %id, %outcome, "signalled the supported protocol version")
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot signal the supported protocol version; retrying")

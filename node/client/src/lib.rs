@@ -1,8 +1,9 @@
 //! Blocking HTTP client for a node's local API.
 //!
 //! - [`ApiClient`] sends individual requests. The `mesh30k-api` crate defines the request and response types.
-//! - [`wallet`], [`events`] and [`tasks`] implement workflows that take several requests. They sign locally, so secret
-//!   keys never reach the node.
+//! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally, so secret keys never
+//!   reach the node.
+//! - [`tasks`] submits tasks and reads their results.
 //!
 //! # Example
 //!
@@ -20,6 +21,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+pub mod blobs;
 pub mod carbon_totals;
 mod clock;
 pub mod councils;
@@ -27,7 +29,6 @@ pub mod events;
 mod live;
 pub mod operations;
 mod paths;
-mod purchases;
 pub mod tasks;
 pub mod wallet;
 
@@ -62,6 +63,9 @@ pub enum ClientError {
     /// The response could not be parsed by this client version.
     #[error("unexpected response from the node at {url} for {path}: {reason}")]
     Unexpected { url: String, path: String, reason: String },
+    /// A local file cannot be uploaded or written.
+    #[error("{}: {reason}", path.display())]
+    File { path: std::path::PathBuf, reason: String },
 }
 
 /// Disables the proxy in `config` if `address` is a loopback address, regardless of proxy environment variables.

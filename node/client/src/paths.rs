@@ -4,7 +4,6 @@ use mesh30k_api::accounts::{AccountRow, KeysAnswer, ReputationAnswer};
 use mesh30k_api::auctions::AuctionAnswer;
 use mesh30k_api::blocks::BlockRow;
 use mesh30k_api::carbon::{CreditsAnswer, DeclarationsAnswer, EmergencyRow, SavingsAnswer, WorkerAnswer};
-use mesh30k_api::claims::ClaimsAnswer;
 use mesh30k_api::contributions::ContributionRow;
 use mesh30k_api::escrows::EscrowAnswer;
 use mesh30k_api::event_log::Change;
@@ -19,7 +18,6 @@ use mesh30k_api::proposals::ProposalRow;
 use mesh30k_api::quotas::{QuotaOfferRow, QuotaRow};
 use mesh30k_api::roles::RoleHolderRow;
 use mesh30k_api::status::Status;
-use mesh30k_api::tasks::{ReceiptRow, TaskRow};
 use mesh30k_api::transactions::{HexBody, TransactionRow};
 use mesh30k_api::validators::ValidatorsAnswer;
 use mesh30k_arrival_core::event::EventId;
@@ -179,11 +177,6 @@ impl ApiClient {
         self.get(&format!("/v1/escrows/{escrow}"))
     }
 
-    /// `GET /v1/claims`.
-    pub fn claims(&self) -> Result<ClaimsAnswer, ClientError> {
-        self.get("/v1/claims")
-    }
-
     /// `GET /v1/contributions/{id}`.
     pub fn contribution(&self, id: &Hash) -> Result<ContributionRow, ClientError> {
         self.get(&format!("/v1/contributions/{id}"))
@@ -202,15 +195,5 @@ impl ApiClient {
     /// `GET /v1/events/{id}`.
     pub fn event(&self, id: EventId) -> Result<EventReport, ClientError> {
         self.get(&format!("/v1/events/{id}"))
-    }
-
-    /// `GET /v1/tasks/{escrow}`.
-    pub fn task(&self, escrow: &EscrowId) -> Result<TaskRow, ClientError> {
-        self.get(&format!("/v1/tasks/{escrow}"))
-    }
-
-    /// `GET /v1/tasks/{escrow}/receipts`.
-    pub fn task_receipts(&self, escrow: &EscrowId) -> Result<Vec<ReceiptRow>, ClientError> {
-        self.get(&format!("/v1/tasks/{escrow}/receipts"))
     }
 }

@@ -5,12 +5,13 @@ use std::time::Duration;
 use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::transactions::{HexBody, TransactionRow};
 use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::features::escrow::{Mandate, MandateTerms};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, ChainId, SpanMs, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, ChainId, Hash, Height, SpanMs, TimeMs, TxId, Uftns};
 use mesh30k_types::command::{OperatorCommand, SignedCommand};
 
 use crate::clock::wall_ms;
@@ -18,6 +19,14 @@ use crate::{ApiClient, ClientError};
 
 /// Validity period of a signed transaction.
 const VALIDITY_MS: u64 = 60_000;
+/// Ranges of the random values that [`Wallet::execute`] adds to the expiry time and subtracts from the fee limit. Two
+/// otherwise identical transactions get the same id with a probability of 1 in 2^30.
+const SALT_MS: u64 = 1 << 14;
+const SALT_UFTNS: u64 = 1 << 16;
+/// Interval at which [`Wallet::execute`] checks whether another transaction has used its nonce. Finality ends the wait
+/// at once.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const MANDATE_VALIDITY_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// Maximum clock skew correction. It limits how far a node with a false clock can extend a signature's validity.
 const BEHIND_MS_MAX: u64 = 24 * 3_600 * 1_000;
 /// Default fee limit of a transaction.
@@ -32,6 +41,9 @@ pub enum WalletError {
     /// The node reported an invalid chain id.
     #[error("the node reported an invalid chain id `{0}`")]
     Chain(String),
+    /// The operating system's random number generator failed.
+    #[error("cannot generate a random number: {0}")]
+    Randomness(String),
     /// The ledger rejected the transaction. The fee was charged.
     #[error("transaction {id} was rejected: {reason}")]
     Rejected { id: TxId, reason: String },
@@ -128,14 +140,72 @@ impl Wallet {
         Transaction::new(&self.context, self.account, nonce, valid_until, FEE_LIMIT_DEFAULT, op).sign(&[&self.key])
     }
 
-    /// Signs `op` with the account's next nonce, submits it and waits until it is final.
+    /// Signs a mandate that lets `spender` pay up to `limit` from this account for one task, for seven days.
+    #[must_use]
+    pub fn mandate(&self, spender: AccountId, task: Hash, limit: Uftns) -> Mandate {
+        let expires = self.now().plus_ms(MANDATE_VALIDITY_MS);
+        MandateTerms { payer: self.account, spender, task, limit, expires }.sign(&self.context, &[&self.key])
+    }
+
+    /// Executes `op` at most once and waits until it is final.
+    ///
+    /// Any number of processes may do this at once with the same key, also through different nodes. Each takes the
+    /// lowest free nonce, and signs again if another transaction has taken that nonce.
     ///
     /// # Errors
     /// Fails if the node refuses the transaction, the ledger rejects it, or it is not final within `timeout`.
     pub fn execute(&self, op: Operation, timeout: Duration) -> Result<TransactionRow, WalletError> {
-        let signed = self.sign(self.row()?.next_nonce, op);
-        self.submit(&signed)?;
-        self.wait_final(signed.id(), timeout)
+        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        let deadline_ms = wall_ms().saturating_add(timeout_ms);
+        let mut account = self.row()?;
+        loop {
+            let signed = self.sign_salted(account.pending_nonce, op.clone())?;
+            let (id, nonce) = (signed.id(), signed.tx.nonce);
+            if let Err(error) = self.submit(&signed) {
+                let is_refused = matches!(&error, WalletError::Client(ClientError::Refused(problem))
+                    if matches!(problem.status, 409 | 422));
+                if !is_refused || wall_ms() >= deadline_ms {
+                    return Err(error);
+                }
+                account = self.row()?;
+                if account.pending_nonce <= nonce {
+                    return Err(error);
+                }
+                continue;
+            }
+            loop {
+                let status = match self.wait_final(id, CHECK_INTERVAL.min(timeout)) {
+                    Err(WalletError::NotFinal { status, .. }) => status,
+                    finished => return finished,
+                };
+                if wall_ms() >= deadline_ms {
+                    return Err(WalletError::NotFinal { id, status, waited_ms: timeout_ms });
+                }
+                let latest = self.row()?;
+                if latest.next_nonce <= nonce {
+                    account = latest;
+                } else if self.is_absent(id, account.height, latest.height) {
+                    account = latest;
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Signs `op` with a slightly random expiry time and fee limit. Otherwise two processes that sign the same operation
+    /// in the same millisecond would create one transaction, and both would report success.
+    fn sign_salted(&self, nonce: u64, op: Operation) -> Result<SignedTransaction, WalletError> {
+        let salt = getrandom::u64().map_err(|error| WalletError::Randomness(error.to_string()))?;
+        let valid_until = self.now().plus_ms(VALIDITY_MS + salt % SALT_MS);
+        let fee_limit = Uftns(FEE_LIMIT_DEFAULT.0 - salt / SALT_MS % SALT_UFTNS);
+        Ok(Transaction::new(&self.context, self.account, nonce, valid_until, fee_limit, op).sign(&[&self.key]))
+    }
+
+    /// Returns whether transaction `id` is certainly in none of the blocks above `after`, up to `last`. A node that
+    /// skipped blocks by snapshot sync cannot tell.
+    fn is_absent(&self, id: TxId, after: Height, last: Height) -> bool {
+        matches!(self.wait_final(id, Duration::ZERO), Err(WalletError::NotFinal { .. }))
+            && (after.next().0..=last.0).all(|height| self.client.block(Height(height)).is_ok())
     }
 
     /// Submits a signed transaction and returns once the node has accepted it.

@@ -7,7 +7,10 @@
 //! DIR/db_made       empty marker, created with the database to detect its loss
 //! DIR/keys/         the node's unencrypted keys
 //! DIR/signlog       votes signed by this validator; never part of a backup
+//! DIR/blobs/        files named by their hash: programs, inputs, results and replicas
 //! DIR/checkpoints/  encrypted checkpoints of attached agents, and replicas held for other nodes
+//! DIR/tasks/        one journal per task, the trust in hosts and the pinned agent names
+//! DIR/compiled/     cache of compiled WebAssembly modules
 //! ```
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -172,6 +175,24 @@ impl DataDir {
     #[must_use]
     pub fn figures(&self) -> PathBuf {
         self.path.join("figures.json")
+    }
+
+    /// Returns the directory that stores the journals of this node's tasks.
+    #[must_use]
+    pub fn tasks(&self) -> PathBuf {
+        self.path.join("tasks")
+    }
+
+    /// Returns the directory that caches compiled WebAssembly modules.
+    #[must_use]
+    pub fn compiled(&self) -> PathBuf {
+        self.path.join("compiled")
+    }
+
+    /// Returns the directory of the blob store.
+    #[must_use]
+    pub fn blobs(&self) -> PathBuf {
+        self.path().join("blobs")
     }
 
     /// Returns the directory that stores attached agents and their access tokens.

@@ -13,6 +13,7 @@
 //! - [`running`]: discovery of the local testnet that is currently running.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod addresses;
 pub mod datadir;
 mod error;
 mod explain;
@@ -32,8 +33,8 @@ pub use network_file::{BootstrapNode, NetworkDescription, NetworkFile, NetworkFi
 pub use open::GenesisFileError;
 pub use schema::Value;
 pub use settings::{
-    AgentSettings, ApiSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings, NetworkSettings,
-    NodeSettings, P2pSettings, TaskSettings,
+    AgentSettings, ApiSettings, BlobSettings, CarbonSettings, ClassShares, Config, HarnessSettings, LedgerSettings,
+    NetworkSettings, NodeSettings, P2pSettings, TaskSettings,
 };
 
 #[cfg(test)]

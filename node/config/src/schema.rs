@@ -1,11 +1,9 @@
 //! The configuration schema: a table of all keys, and validation of their values.
 
-use std::net::SocketAddr;
-
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::types::Region;
-use mesh30k_sandbox::HostFunction;
 
+use super::addresses::{check_address, check_loopback};
 use super::error::{ConfigError, Origin};
 use super::settings::ClassShares;
 
@@ -43,8 +41,6 @@ pub(super) enum Kind {
     Addresses,
     /// Relative shares of the agent classes.
     Shares,
-    /// A list of WebAssembly host function names.
-    Grants,
     /// A path or an `http://` URL. Empty means "not set".
     GridSource,
     /// A trusted checkpoint in the network file's format. Empty means "not set".
@@ -68,13 +64,14 @@ const fn key(name: &'static str, kind: Kind, default: &'static str, unit: &'stat
 }
 
 /// All sections with their descriptions.
-pub(super) const SECTIONS: [(&str, &str); 10] = [
+pub(super) const SECTIONS: [(&str, &str); 11] = [
     ("network", "The network to join; usually set by `mesh30k join`."),
     ("node", "Storage and location of this node."),
     ("p2p", "Peer-to-peer networking."),
     ("api", "The HTTP API and metrics, served on loopback only."),
     ("agents", "Agents hosted by this node. They are WebAssembly workers unless agents.replay is set."),
     ("tasks", "Resource limits for tasks."),
+    ("blobs", "Storage for files: programs, inputs, results and replicas."),
     ("carbon", "A source for the local grid's carbon intensity. If it is unset or fails, the ledger's value is used."),
     ("ledger", "The ledger's database. Validators are set by the genesis and by governance, not here."),
     ("harness", "Test harness support, for local tests only."),
@@ -210,25 +207,27 @@ pub(super) const KEYS: &[Key] = &[
         Kind::Integer(1, 64),
         "2",
         "tasks",
-        "Maximum number of concurrent tasks. The queue holds 16 times as many.",
+        "Maximum number of concurrent jobs. The queue holds 16 times as many.",
     ),
-    key("tasks.memory_mib", Kind::Integer(1, 1_024), "16", "MiB", "Memory limit per task."),
-    key("tasks.wall_ms", Kind::Integer(10, 600_000), "10000", "ms", "Wall-clock time limit per task."),
+    key("tasks.memory_mib", Kind::Integer(1, 4_096), "2048", "MiB", "Largest memory limit of another node's job."),
+    key("tasks.output_mib", Kind::Integer(1, 4_096), "1024", "MiB", "Largest output limit of another node's job."),
+    key("tasks.wall_ms", Kind::Integer(10, 86_400_000), "3600000", "ms", "Wall-clock time limit of a job."),
     key(
-        "tasks.fuel_millions",
-        Kind::Integer(1, 1_000_000),
-        "2000",
-        "10^6 fuel",
-        "Fuel limit per task; one unit of fuel is about one instruction.",
+        "tasks.price_percent",
+        Kind::Integer(0, 400),
+        "100",
+        "%",
+        "Price of this node's fuel, relative to the ledger's task_unit_price. It rises to twice this under load.",
     ),
-    key("tasks.output_kib", Kind::Integer(1, 65_536), "1024", "KiB", "Output size limit per task."),
+    key("blobs.quota_mib", Kind::Integer(1, 1 << 30), "10240", "MiB", "Disk space for all blobs, including replicas."),
     key(
-        "tasks.grants",
-        Kind::Grants,
-        r#"["mesh30k.log", "mesh30k.input_len"]"#,
-        "",
-        "WebAssembly host functions that a task may be allowed to call.",
+        "blobs.replica_mib",
+        Kind::Integer(0, 1 << 30),
+        "0",
+        "MiB",
+        "Part of the quota that other nodes may use for replicas; 0 to store none.",
     ),
+    key("blobs.repair_s", Kind::Integer(1, 86_400), "60", "s", "Interval between checks of pins and their replicas."),
     key(
         "carbon.source",
         Kind::GridSource,
@@ -335,7 +334,6 @@ impl Key {
             Kind::Addresses => "a list of addresses like /ip4/192.0.2.1/tcp/7430".to_owned(),
             Kind::Shares => "shares like A=10,B=8,C=5".to_owned(),
             Kind::Checkpoint => "HEIGHT:BLOCK:EPOCH:VALIDATORS".to_owned(),
-            Kind::Grants => "a list of host functions".to_owned(),
             Kind::GridSource => "a path or an http:// URL".to_owned(),
         }
     }
@@ -361,7 +359,7 @@ impl Key {
         let taken = match self.kind {
             Kind::Bool => Value::Bool(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
             Kind::Integer(..) => Value::Integer(text.parse().map_err(|_| self.wrong_type(origin, &given()))?),
-            Kind::Addresses | Kind::Grants => {
+            Kind::Addresses => {
                 Value::List(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
             }
             _ => Value::Text(text.to_owned()),
@@ -386,7 +384,7 @@ impl Key {
                     });
                 }
             }
-            (Kind::Addresses | Kind::Grants, Value::List(items)) => {
+            (Kind::Addresses, Value::List(items)) => {
                 if items.len() > MAX_LIST {
                     let reason = format!("a list can have at most {MAX_LIST} entries");
                     return Err(self.refused(origin, &items.len().to_string(), reason));
@@ -395,7 +393,7 @@ impl Key {
                     self.check_text(item).map_err(|reason| self.refused(origin, item, reason))?;
                 }
             }
-            (Kind::Bool | Kind::Integer(..) | Kind::Addresses | Kind::Grants, found) => {
+            (Kind::Bool | Kind::Integer(..) | Kind::Addresses, found) => {
                 return Err(self.wrong_type(origin, found.describe()));
             }
             (_, Value::Text(text)) => {
@@ -431,7 +429,6 @@ impl Key {
             }
             Kind::Addresses => check_address(text),
             Kind::Shares => text.parse::<ClassShares>().map(|_| ()),
-            Kind::Grants => text.parse::<HostFunction>().map(|_| ()).map_err(|error| error.to_string()),
             _ => Ok(()),
         }
     }
@@ -470,26 +467,4 @@ impl Value {
             Self::List(items) => toml::Value::Array(items.iter().cloned().map(toml::Value::String).collect()),
         }
     }
-}
-
-fn check_loopback(text: &str) -> Result<(), String> {
-    let address: SocketAddr =
-        text.parse().map_err(|_| "it must be an address with a port, like 127.0.0.1:7400".to_owned())?;
-    if address.ip().is_loopback() {
-        return Ok(());
-    }
-    Err("the API has no TLS, is not fully authenticated and acts with this node's privileges, so it listens on \
-         loopback only (127.0.0.1 or [::1]); for remote access, forward the port over SSH"
-        .to_owned())
-}
-
-/// Checks the basic shape of a multiaddress. The network layer parses it fully.
-fn check_address(text: &str) -> Result<(), String> {
-    let mut parts = text.split('/');
-    let begins = parts.next() == Some("");
-    let host = matches!(parts.next(), Some("ip4" | "ip6" | "dns" | "dns4" | "dns6" | "memory"));
-    if begins && host && parts.next().is_some_and(|part| !part.is_empty()) {
-        return Ok(());
-    }
-    Err("it must be a libp2p address like /ip4/192.0.2.1/tcp/7430 or /dns4/host/tcp/7430/p2p/PEER".to_owned())
 }

@@ -11,7 +11,6 @@ use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::types::{AgentClass, TimeMs};
 use mesh30k_runtime::disk::DiskLimits;
 use mesh30k_runtime::telemetry::LogSettings;
-use mesh30k_sandbox::{HostFunction, Limits};
 use serde::{Deserialize, Serialize};
 
 /// A node's complete configuration, built by [`super::Layers::finish`]. Unset keys have their default values.
@@ -30,6 +29,8 @@ pub struct Config {
     pub agents: AgentSettings,
     /// Resource limits for tasks.
     pub tasks: TaskSettings,
+    /// Storage for files.
+    pub blobs: BlobSettings,
     /// Source of the grid's carbon intensity.
     pub carbon: CarbonSettings,
     /// The ledger's database.
@@ -37,6 +38,18 @@ pub struct Config {
     /// Test harness.
     pub harness: HarnessSettings,
     pub log: LogSettings,
+}
+
+/// The `blobs` section: storage for files.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct BlobSettings {
+    /// Disk space for all blobs, in MiB.
+    pub quota_mib: u64,
+    /// Part of the quota that other nodes may use for replicas, in MiB.
+    pub replica_mib: u64,
+    /// Interval between checks of pins and their replicas, in seconds.
+    pub repair_s: u64,
 }
 
 /// The `network` section: the network to join.
@@ -136,36 +149,16 @@ pub struct AgentSettings {
 pub struct TaskSettings {
     /// Whether to run other users' tasks.
     pub enabled: bool,
-    /// Maximum number of concurrent tasks.
+    /// Maximum number of concurrent jobs.
     pub parallel: usize,
-    /// Memory limit per task, in MiB.
+    /// Largest memory limit of another node's job, in MiB.
     pub memory_mib: u64,
-    /// Wall-clock time limit per task, in milliseconds.
+    /// Largest output limit of another node's job, in MiB.
+    pub output_mib: u64,
+    /// Wall-clock time limit of a job, in milliseconds.
     pub wall_ms: u64,
-    pub fuel_millions: u64,
-    /// Output size limit per task, in KiB.
-    pub output_kib: u64,
-    /// Allowlist of the WebAssembly host functions that can be granted to tasks.
-    pub grants: Vec<String>,
-}
-
-impl TaskSettings {
-    /// Returns the limits in the sandbox's units.
-    #[must_use]
-    pub fn ceiling(&self) -> Limits {
-        Limits {
-            fuel: self.fuel_millions.saturating_mul(1_000_000),
-            memory_bytes: self.memory_mib.saturating_mul(1 << 20),
-            wall_ms: self.wall_ms,
-            output_bytes: self.output_kib.saturating_mul(1 << 10),
-        }
-    }
-
-    /// Returns the allowed host functions. Their names were validated when the configuration was read.
-    #[must_use]
-    pub fn granted(&self) -> Vec<HostFunction> {
-        self.grants.iter().filter_map(|name| name.parse().ok()).collect()
-    }
+    /// Price of this node's fuel when idle, in percent of the ledger's reference price.
+    pub price_percent: u64,
 }
 
 /// The `carbon` section: the source of the grid's carbon intensity.

@@ -20,8 +20,6 @@ fn defaults_are_consistent() {
     let config = Layers::new().finish().unwrap();
     assert_eq!(config.api.listen, "127.0.0.1:7400".parse().unwrap());
     assert_eq!((config.agents.count, config.agents.classes.shares()), (2, [10, 8, 5, 2, 3, 2]));
-    assert_eq!(config.tasks.ceiling(), mesh30k_sandbox::Limits::default());
-    assert_eq!(config.tasks.granted(), mesh30k_sandbox::HostFunction::ALL);
     assert!(!config.harness.enabled);
     let room = config.node.disk_limits();
     assert_eq!((room.read_only_bytes, room.resume_bytes), (256 << 20, 384 << 20));
@@ -87,7 +85,6 @@ fn invalid_value_error_names_key_and_limit() {
         ("[log]\nlevel = \"inof\"", "did you mean info?"),
         ("[carbon]\nsource = \"https://api.example.org/x\"", "a path or an http:// URL"),
         ("[carbon]\nfresh_s = 10", "60 to 86400 (s)"),
-        ("[tasks]\ngrants = [\"fs.read\"]", "\"fs.read\" is not a host function"),
     ];
     for (text, expected) in cases {
         let message = refusal(text);

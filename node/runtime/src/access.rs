@@ -65,6 +65,10 @@ rules! {
     SYNC_VALIDATORS = on_lane(lanes::SYNC, "sync: validators", Unregistered, (120, 2), "reading and sending all validator-set changes");
     /// Request to store, verify or return a replica of an agent checkpoint.
     CHECKPOINT = on_lane(lanes::CHECKPOINT, "checkpoint", Member, (240, 1), "reading or writing one file of the sender's agent; 32 MiB of storage");
+    /// Request for a range of a blob, or for the nodes that hold it.
+    BLOB_READ = on_lane(lanes::BLOB, "blob: read", Member, (600_000, 128), "checking a ticket, then reading and sending 512 KiB");
+    /// Request for a shared blob's ticket, or to store or release a replica.
+    BLOB_MANAGE = on_lane(lanes::BLOB, "blob: find, replicate", Member, (3_000, 32), "one signature; a download, within `blobs.replica_mib`");
     /// A heal command or its dry run.
     HEAL = on_lane(lanes::HEAL, "heal", Member, (240, 4), "one in-memory lookup; for an operator, verifying agent checkpoints");
     /// Transactions for the mempool.
@@ -95,8 +99,10 @@ rules! {
     CONFLICT_REPORT = on_lane(lanes::CONFLICT, "conflict: report", Member, (240, 4), "probing 64 agents, or re-running a module (limited to 10 % of the time)");
     /// Conflict log queries, resolutions and context reloads.
     CONFLICT_LOG = on_lane(lanes::CONFLICT, "conflict: log", Member, (240, 16), "searching the log and sending 1000 records");
-    /// Dispatch of a task part.
-    TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (6_000, 16), "running one module, paid by an escrow");
+    /// Offers, orders, polls and keys of tasks.
+    TASK = on_lane(lanes::TASK, "task", lanes::TASK.from(), (120_000, 256), "checking two signatures, or running one job that an escrow pays for");
+    /// Request that a validator check a receipt. It also counts as a task request.
+    TASK_ATTEST = on_lane(lanes::TASK, "task: attest", Member, (6, 1), "running one job for about ten seconds, one at a time for all senders");
     /// Dial-back request that tests the sender's reachability.
     DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
     /// Certified blocks.
@@ -109,7 +115,7 @@ rules! {
     TOPIC_SECTOR = on_topic("gossip: summary, sector", Unregistered, 12_000, "one signature check");
 }
 
-/// Maximum size of an HTTP request body. Fits a task's module and input in hexadecimal, with a margin.
+/// Maximum size of an HTTP request body. Task specifications and blob uploads have their own limits.
 pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
 
 /// A group of HTTP routes that share a concurrency limit. Saturating one group does not block the others (bulkhead

@@ -22,6 +22,9 @@ pub const CONTROL: Lane = Lane::CONTROL;
 pub const CONFLICT: Lane = Lane::new("conflict").with_max_body_bytes(1 << 20).only_from(PeerClass::Member);
 /// Encrypted agent checkpoints: up to 1 MiB of state, plus a log.
 pub const CHECKPOINT: Lane = Lane::new("checkpoint").with_max_body_bytes(2 << 20).only_from(PeerClass::Member);
+/// Blob transfer and replication. A response carries up to 512 KiB of content and its Merkle proof.
+pub const BLOB: Lane =
+    Lane::new("blob").with_max_body_bytes(528 << 10).with_max_request_bytes(64 << 10).only_from(PeerClass::Member);
 /// Heal commands and the hosts' results.
 pub const HEAL: Lane =
     Lane::new("heal").with_max_body_bytes(128 << 10).with_max_request_bytes(1 << 10).only_from(PeerClass::Member);

@@ -5,10 +5,10 @@ use axum::extract::State;
 use mesh30k_api::agents::{AttachAnswer, AttachedRow, CheckpointRow, Declaration, LogRow, TrialAnswer, TrialRequest};
 use mesh30k_api::work::Accepted;
 use mesh30k_ledger::types::{Hash, Uftns};
-use mesh30k_tasks::Bill;
 use mesh30k_tasks::attached::AttachError;
-use mesh30k_tasks_core::attached::{Offer, OfferKind};
+use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::skill::Skill;
 
 use super::bearer::Owner;
 use super::extract::{Body, Segment};
@@ -58,10 +58,11 @@ async fn trial(
     Body(TrialRequest { input }): Body<TrialRequest>,
 ) -> Answer<TrialAnswer> {
     let (row, input_bytes) = (named(&state, name)?, input.len());
-    let offer = Offer::new(OfferKind::Trial, Hash::of(input.as_bytes()), input);
+    let offer = Offer::new(OfferKind::Trial, Hash::of(&input), input);
     let done = state.member()?.attached.offer(row.agent, offer)?.outcome().await?;
-    let bill = Bill::new(row.skill, row.price_uftns.0, done.usage, input_bytes, done.output.len());
-    Ok(Json(TrialAnswer { output: done.output, wall_us: done.wall_us, price_uftns: Uftns(bill.cost_uftns) }))
+    let usage = (row.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
+    let price_uftns = usage.map_or(row.price_uftns, |usage| Uftns(usage.cost_uftns(row.price_uftns.0)));
+    Ok(Json(TrialAnswer { output: done.output, wall_us: done.wall_us, price_uftns }))
 }
 
 async fn detach(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {

@@ -21,6 +21,23 @@ pub(super) struct SpenderAuth(pub(super) TokenId);
 /// Extractor that requires the owner token. That token is stored in the node's data directory.
 pub(super) struct Owner;
 
+/// Extractor that requires either the owner token or a spending token.
+#[derive(Clone, Copy)]
+pub(super) enum Caller {
+    Owner,
+    Spender(TokenId),
+}
+
+impl Caller {
+    /// Returns whether the caller may see a task that was submitted with the spending token `submitter`.
+    pub(super) fn may_see(self, submitter: Option<TokenId>) -> bool {
+        match self {
+            Self::Owner => true,
+            Self::Spender(token) => submitter == Some(token),
+        }
+    }
+}
+
 /// Returns the request's bearer token, or an empty string if there is none.
 pub(super) fn token(headers: &HeaderMap) -> &str {
     let value = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
@@ -74,6 +91,30 @@ impl FromRequestParts<ApiState> for Owner {
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
         let is_owner = state.member()?.tokens.is_owner(token(&parts.headers));
         is_owner.then_some(Self).ok_or_else(|| OWNER.missing())
+    }
+}
+
+impl FromRequestParts<ApiState> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
+        let (tokens, token) = (&state.member()?.tokens, token(&parts.headers));
+        if tokens.is_owner(token) {
+            return Ok(Self::Owner);
+        }
+        tokens.spender(token).map(Self::Spender).ok_or_else(|| {
+            ApiError::unauthorized(format!(
+                "this route requires `Authorization: Bearer TOKEN` with {}, or with {}",
+                OWNER.token, SPENDER.token
+            ))
+        })
+    }
+}
+
+impl OperationInput for Caller {
+    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
+        OWNER.opens(operation);
+        SPENDER.opens(operation);
     }
 }
 

@@ -62,7 +62,7 @@ fn page(ledger: &LedgerHandle, from: Height) -> Result<CarbonPage, StateError> {
         while next <= tip.height && next.0.saturating_sub(from.0) < PAGE_BLOCKS && sums.len() < PAGE_LINES {
             let stored = ledger.store().block(next).map_err(|error| StateError::Storage(error.to_string()))?;
             match stored {
-                Some(stored) => sums.add_block(state, &stored.block, &stored.outcomes, &stored.due)?,
+                Some(stored) => sums.add_block(state, &stored.block, &stored.outcomes)?,
                 None => missing_blocks += 1,
             }
             next = next.next();

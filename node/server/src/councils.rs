@@ -7,7 +7,7 @@ use mesh30k_api::transactions::HexBody;
 use mesh30k_arrival_core::council::{Council, CouncilQuestion, Transcript};
 use mesh30k_arrival_core::event::EventId;
 
-use super::bearer::{Owner, SpenderAuth};
+use super::bearer::Caller;
 use super::events::{problem, signed_event};
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::{ApiError, sentence};
@@ -37,16 +37,7 @@ async fn convene(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Co
     Ok(AcceptedResponse(report.map_err(|error| problem(&error))?))
 }
 
-/// Accepts either the owner token or a spending token.
-async fn convene_own(
-    State(state): State<ApiState>,
-    owner: Result<Owner, ApiError>,
-    spending: Result<SpenderAuth, ApiError>,
-    Body(request): Body<CouncilRequest>,
-) -> Convened {
-    if owner.is_err() {
-        spending?;
-    }
+async fn convene_own(State(state): State<ApiState>, _: Caller, Body(request): Body<CouncilRequest>) -> Convened {
     let report = state.member()?.arrival.convene_own(&request).await;
     Ok(AcceptedResponse(report.map_err(|error| problem(&error))?))
 }

@@ -11,7 +11,7 @@ use aide::operation::{ParamLocation, add_parameters, parameters_from_schema};
 use axum::Json;
 use axum::body::{Bytes, HttpBody as _};
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
@@ -25,15 +25,18 @@ use super::server::BODY_BYTES_MAX;
 /// Maximum duration of a long poll.
 const WAIT_MS_MAX: u64 = 60_000;
 
-/// A JSON request body. Requiring the JSON content type prevents CSRF, because browsers send that type cross-origin
-/// only after a CORS preflight.
-pub(super) struct Body<T>(pub(super) T);
+/// A JSON request body of at most `BYTES_MAX` bytes. Requiring the JSON content type prevents CSRF, because browsers send
+/// that type cross-origin only after a CORS preflight.
+pub(super) struct Body<T, const BYTES_MAX: usize = BODY_BYTES_MAX>(pub(super) T);
 
 /// The URL's query parameters.
 pub(super) struct Params<T>(pub(super) T);
 
 /// The route's single path parameter.
 pub(super) struct Segment<T>(pub(super) T);
+
+/// The route's path parameters, as a struct with one field for each.
+pub(super) struct Segments<T>(pub(super) T);
 
 /// The `wait_ms` long-poll parameter.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -51,18 +54,19 @@ impl Wait {
     }
 }
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
+impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S> for Body<T, BYTES_MAX> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+    async fn from_request(mut request: Request, state: &S) -> Result<Self, ApiError> {
         if !is_json(request.headers()) {
             return Err(ApiError::not_json("send the body with content-type: application/json"));
         }
         // Reject an oversized Content-Length without reading the body.
-        if request.body().size_hint().lower() > BODY_BYTES_MAX as u64 {
-            return Err(body_too_large());
+        if request.body().size_hint().lower() > BYTES_MAX as u64 {
+            return Err(body_too_large(BYTES_MAX));
         }
-        let bytes = Bytes::from_request(request, state).await.map_err(unreadable)?;
+        DefaultBodyLimit::max(BYTES_MAX).apply(&mut request);
+        let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, BYTES_MAX))?;
         match serde_json::from_slice(&bytes) {
             Ok(body) => Ok(Self(body)),
             Err(error) => Err(ApiError::bad_request(format!("invalid JSON body: {error}"))),
@@ -76,14 +80,14 @@ fn is_json(headers: &HeaderMap) -> bool {
     essence.eq_ignore_ascii_case("application/json")
 }
 
-fn body_too_large() -> ApiError {
-    ApiError::too_large(format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes"))
+fn body_too_large(bytes_max: usize) -> ApiError {
+    ApiError::too_large(format!("the request body exceeds the limit of {bytes_max} bytes; split the request"))
 }
 
-fn unreadable(rejection: BytesRejection) -> ApiError {
+fn unreadable(rejection: BytesRejection, bytes_max: usize) -> ApiError {
     let text = rejection.to_string();
     if rejection.into_response().status() == StatusCode::PAYLOAD_TOO_LARGE {
-        return body_too_large();
+        return body_too_large(bytes_max);
     }
     ApiError::bad_request(text)
 }
@@ -120,7 +124,24 @@ where
     }
 }
 
-impl<T: JsonSchema> OperationInput for Body<T> {
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Segments<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        match Path::<T>::from_request_parts(parts, state).await {
+            Ok(Path(segments)) => Ok(Self(segments)),
+            Err(rejection) => Err(ApiError::bad_request(rejection.body_text())),
+        }
+    }
+}
+
+impl<T: JsonSchema> OperationInput for Segments<T> {
+    fn operation_input(context: &mut GenContext, operation: &mut Operation) {
+        Path::<T>::operation_input(context, operation);
+    }
+}
+
+impl<T: JsonSchema, const BYTES_MAX: usize> OperationInput for Body<T, BYTES_MAX> {
     fn operation_input(context: &mut GenContext, operation: &mut Operation) {
         Json::<T>::operation_input(context, operation);
     }

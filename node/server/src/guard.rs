@@ -172,9 +172,9 @@ mod tests {
         let fill = |path| std::iter::from_fn(|| guard.admit(path).ok()).collect::<Vec<_>>();
         let waiting = ["/v1/events/7", "/v1/no-class-names-this"].map(fill);
         assert_eq!(waiting.each_ref().map(Vec::len), [1_024, 1_024]);
-        assert!(guard.admit("/v1/tasks/dispatch").is_err());
+        assert!(guard.admit("/v1/tasks").is_err());
         assert!(guard.admit("/readyz").is_ok() && guard.admit("/v1/transactions").is_ok());
         drop(waiting);
-        assert!(guard.admit("/v1/tasks/dispatch").is_ok());
+        assert!(guard.admit("/v1/tasks").is_ok());
     }
 }

@@ -178,6 +178,7 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         balance_uftns: account.balance,
         grant_uftns,
         next_nonce: account.nonce,
+        pending_nonce: state.ledger().pending_nonce(id, account.nonce),
         height: tip.height,
     })
 }

@@ -78,7 +78,7 @@ fn request(route: &Route, context: &mut GenContext) -> Operation {
     (route.takes)(context, &mut operation);
     for parameter in operation.parameters.iter_mut().filter_map(ReferenceOr::as_item_mut) {
         match parameter {
-            Parameter::Path { parameter_data, .. } => {
+            Parameter::Path { parameter_data, .. } if parameter_data.name.is_empty() => {
                 parameter_data.name = route.path.split(['{', '}']).nth(1).unwrap_or_default().to_owned();
             }
             Parameter::Query { parameter_data, .. } => {
@@ -86,7 +86,7 @@ fn request(route: &Route, context: &mut GenContext) -> Operation {
                     forbid_null(&mut object.json_schema);
                 }
             }
-            Parameter::Header { .. } | Parameter::Cookie { .. } => {}
+            Parameter::Path { .. } | Parameter::Header { .. } | Parameter::Cookie { .. } => {}
         }
     }
     operation

@@ -7,6 +7,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Method, Uri};
 use axum::middleware;
+use axum::serve::ListenerExt as _;
 use tokio_util::sync::CancellationToken;
 
 use super::guard::{Guard, guard};
@@ -14,8 +15,8 @@ use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 use super::{
-    agents, carbon, dashboard, events, gov, harness, health, ledger, live, market, mesh, proofs, purchases, reputation,
-    stakes, status, tasks, tokens, trade, work,
+    agents, calls, carbon, dashboard, events, gov, harness, health, ledger, live, market, mesh, proofs, reputation,
+    reserve, stakes, status, tasks, tokens, trade, work,
 };
 
 /// Maximum size of a request body.
@@ -33,8 +34,12 @@ pub struct ServeError(#[from] io::Error);
 /// Returns [`ServeError`] if the listener cannot be used.
 pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: CancellationToken) -> Result<(), ServeError> {
     let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
-    let own = routes().router.merge(dashboard::routes()).with_state(state);
-    let app = protected(own.merge(mesh30k_gateway::routes(listener.local_addr()?)));
+    // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of its headers.
+    let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
+    let api: Router = routes().router.merge(dashboard::routes()).with_state(state);
+    // The guard checks a gateway request once, on arrival. The gateway's own calls to `api` bypass it.
+    let gateways = mesh30k_gateway::routes(api.clone());
+    let app = protected(api.merge(gateways));
     axum::serve(listener, app).with_graceful_shutdown(shutdown.cancelled_owned()).await?;
     Ok(())
 }
@@ -43,6 +48,7 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .merge(super::why::routes())
         .merge(attached_routes())
+        .merge(super::blobs::routes())
         .merge(super::conflicts::routes())
         .merge(event_routes())
         .merge(health::routes())
@@ -50,6 +56,7 @@ pub(super) fn routes() -> Routes {
         .merge(super::heal::routes())
         .merge(market_routes())
         .merge(super::report::routes())
+        .merge(tasks::routes())
         .get("/v1/openapi.json", super::openapi::serve, "Get this OpenAPI description")
         .get("/problems/{name}", super::problem::explain, "Explain a problem type")
         .get("/healthz", status::health, "Check liveness")
@@ -130,21 +137,16 @@ fn market_routes() -> Routes {
         .get("/v1/auctions", trade::auctions, "List auctions")
         .get("/v1/auctions/{id}", trade::auction, "Get an auction and its bids")
         .get("/v1/escrows/{id}", trade::escrow, "Get an escrow")
-        .get("/v1/claims", trade::claims, "List payment claims that are open to dispute or await a ruling")
         .get("/v1/contributions", reputation::contributions, "List contributions and their rewards")
         .get("/v1/contributions/{evidence}", reputation::contribution, "Get a contribution")
         .get("/v1/quotas", market::quota_offers, "List quota offers and loans")
         .get("/v1/quotas/{account}", market::quota, "Get an account's quota")
-        .post("/v1/tasks/dispatch", tasks::dispatch, "Run one part of a task")
-        .post("/v1/tasks/decrypt", tasks::unseal, "Decrypt an attached agent's output after payment")
-        .get("/v1/tasks/{id}", tasks::show, "Get a task")
-        .get("/v1/tasks/{id}/receipts", tasks::receipts, "List the receipts of a task's parts")
-        .get("/v1/reserve", tasks::reserve, "Get the amount to reserve in addition to a part's price")
+        .get("/v1/reserve", reserve::reserve, "Get the amount to reserve in addition to a part's price")
 }
 
-/// Returns the routes for managing attached agents, fetching their jobs and buying their work.
+/// Returns the routes for managing attached agents, fetching their jobs and calling them.
 fn attached_routes() -> Routes {
-    Routes::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(purchases::routes())
+    Routes::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(calls::routes())
 }
 
 fn event_routes() -> Routes {

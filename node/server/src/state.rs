@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwapOption;
 use mesh30k_api::carbon::LocalIntensity;
 use mesh30k_arrival::{ArrivalHandle, Harness};
+use mesh30k_blobs::Blobs;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_grid::GridHandle;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
@@ -21,7 +22,6 @@ use mesh30k_tasks::attached::{AttachService, Attached, Tokens};
 
 use super::live::LiveHub;
 use super::problem::ApiError;
-use super::purchases::Buyer;
 
 /// The node's mesh components. They start only after the node is registered on the ledger.
 #[derive(Clone)]
@@ -29,6 +29,7 @@ pub struct Member {
     /// Sectors, cluster leads, the registry and freezes.
     pub mesh: MeshHandle,
     pub arrival: ArrivalHandle,
+    pub blobs: Blobs,
     pub tasks: TaskHandle,
     pub conflicts: ConflictHandle,
     pub attached: Attached,
@@ -47,8 +48,6 @@ pub struct ApiParts {
     pub control: Control,
     /// Results of the reachability checks.
     pub findings: ReachabilityWatch,
-    /// Buys work with the node's own account.
-    pub buyer: Buyer,
     /// Prometheus metrics.
     pub metrics: Metrics,
     /// The test harness. On test networks, it records actual timings and injects faults.
@@ -89,10 +88,6 @@ impl ApiState {
 
     pub(super) fn finding(&self) -> Option<Reachability> {
         self.0.findings.borrow().clone()
-    }
-
-    pub(super) fn buyer(&self) -> &Buyer {
-        &self.0.buyer
     }
 
     pub(super) fn metrics(&self) -> &Metrics {

@@ -1,12 +1,11 @@
-//! Routes for auctions, escrows and unresolved payment claims.
+//! Routes for auctions and escrows.
 
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::auctions::{AuctionAnswer, AuctionRow, BidRow};
-use mesh30k_api::claims::{ClaimRow, ClaimsAnswer};
 use mesh30k_api::escrows::{EscrowAnswer, PayeeRow};
 use mesh30k_ledger::features::auction::{AuctionRecord, BidRecord, CONFIDENCE_START_PPM};
-use mesh30k_ledger::features::escrow::{ClaimRecord, Escrow};
+use mesh30k_ledger::features::escrow::Escrow;
 use mesh30k_ledger::features::market::{ListingKind, OrderRecord};
 use mesh30k_ledger::features::reputation::REPUTATION_START;
 use mesh30k_ledger::operation::bid_score;
@@ -85,7 +84,7 @@ pub(super) fn confidence_ppm(state: &dyn StateRead, account: &AccountId) -> Resu
     Ok(record.map_or(CONFIDENCE_START_PPM, |record| record.confidence_at(now)))
 }
 
-/// Returns an escrow of any kind, with its payee, market order and claims.
+/// Returns an escrow of any kind, with its payee and market order.
 pub(super) async fn escrow(
     State(state): State<ApiState>,
     Segment(id): Segment<EscrowId>,
@@ -96,7 +95,6 @@ pub(super) async fn escrow(
 
 fn escrow_of(state: &dyn StateRead, id: EscrowId) -> Result<Option<EscrowAnswer>, StateError> {
     let Some(escrow) = query::escrow(state, &id)? else { return Ok(None) };
-    let claims = query::claims_of(state, &id)?.into_iter().map(|record| (id, record));
     let order = query::order(state, &id)?;
     Ok(Some(EscrowAnswer {
         id,
@@ -106,7 +104,6 @@ fn escrow_of(state: &dyn StateRead, id: EscrowId) -> Result<Option<EscrowAnswer>
         escrow,
         purpose: query::purpose(state, &id)?,
         draw: query::quota_draw(state, &id)?,
-        claims: claim_rows(state, claims)?,
     }))
 }
 
@@ -136,29 +133,4 @@ fn payee(
         (ordered, _) => ordered,
     };
     Ok(Some(PayeeRow { account, node, agent }))
-}
-
-/// Lists the payment claims that are open to dispute or await a ruling.
-pub(super) async fn claims(State(state): State<ApiState>) -> Result<Json<ClaimsAnswer>, ApiError> {
-    let ledger = state.ledger().clone();
-    let answer = blocking(move || {
-        ledger.read(|state| {
-            let found = query::open_claims(state, ROWS_MAX)?;
-            let claims = claim_rows(state, found.rows.into_iter())?;
-            Ok::<_, StateError>(ClaimsAnswer {
-                time: query::tip(state)?.time,
-                claims,
-                is_truncated: found.is_truncated,
-            })
-        })
-    });
-    Ok(Json(answer.await?.map_err(|error| ApiError::internal(&error))?))
-}
-
-fn claim_rows(
-    state: &dyn StateRead,
-    claims: impl Iterator<Item = (EscrowId, ClaimRecord)>,
-) -> Result<Vec<ClaimRow>, StateError> {
-    let frozen_ms = query::globals(state)?.frozen_ms_at(query::tip(state)?.time);
-    Ok(claims.map(|(escrow, record)| ClaimRow { escrow, ends: record.effective_end(frozen_ms), record }).collect())
 }

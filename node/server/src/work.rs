@@ -1,12 +1,14 @@
 //! Job routes for attached programs.
 
+use std::num::NonZeroU8;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::work::{
-    Accepted, DoneRequest, FailRequest, HeartbeatRequest, Job, ReadyAnswer, STATE_BYTES_MAX, StateRequest,
-    SuperviseAnswer, SuperviseRequest,
+    Accepted, DoneRequest, FailRequest, HeartbeatRequest, Job, ReadyAnswer, STATE_BYTES_MAX, STDERR_BYTES_MAX,
+    StateRequest, SuperviseAnswer, SuperviseRequest,
 };
 use mesh30k_arrival_core::council::ParticipantId;
 use mesh30k_ledger::types::{AgentId, Scope};
@@ -85,7 +87,11 @@ fn finish(state: &ApiState, agent: AgentId, lease: LeaseId, done: DoneRequest) -
     let attached = &state.member()?.attached;
     if output.len() > OUTPUT_BYTES_MAX {
         let reason = format!("the output has {} bytes; the limit is {OUTPUT_BYTES_MAX}", output.len());
-        attached.finish(agent, lease, Err(WorkError::Failed { reason: reason.clone(), retry: false }))?;
+        attached.finish(
+            agent,
+            lease,
+            Err(WorkError::Failed { reason: reason.clone(), retry: false, exit_code: None }),
+        )?;
         return Err(ApiError::too_large(reason));
     }
     Ok(attached.finish(agent, lease, Ok((output, usage)))?)
@@ -95,10 +101,19 @@ async fn fail(
     State(state): State<ApiState>,
     AgentAuth(agent): AgentAuth,
     Segment(lease): Segment<LeaseId>,
-    Body(FailRequest { reason, retry }): Body<FailRequest>,
+    Body(FailRequest { reason, retry, exit_code }): Body<FailRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
-    state.member()?.attached.finish(agent, lease, Err(WorkError::Failed { reason: one_line(&reason), retry }))?;
+    let reason = if exit_code.is_some() { stderr_tail(&reason) } else { one_line(&reason) };
+    let failed = WorkError::Failed { reason, retry, exit_code: exit_code.map(NonZeroU8::get) };
+    state.member()?.attached.finish(agent, lease, Err(failed))?;
     Ok(Json(Accepted {}))
+}
+
+/// Returns the end of a program's stderr. Replaces control characters with spaces, except for newlines and tabs.
+fn stderr_tail(text: &str) -> String {
+    let start = (text.len().saturating_sub(STDERR_BYTES_MAX)..text.len()).find(|at| text.is_char_boundary(*at));
+    let tail = start.and_then(|start| text.get(start..)).unwrap_or_default();
+    tail.replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\t'), " ")
 }
 
 async fn save_state(
@@ -133,7 +148,7 @@ impl From<WorkError> for ApiError {
     fn from(error: WorkError) -> Self {
         match error {
             WorkError::Absent | WorkError::Busy | WorkError::Lost => Self::unavailable(error.to_string()),
-            WorkError::Failed { reason, .. } => Self::refused(reason),
+            WorkError::Failed { .. } => Self::refused(error.to_string()),
             WorkError::NoLease => Self::conflict(error.to_string()),
         }
     }

@@ -1,9 +1,11 @@
 //! The services that a node starts once it is registered on the ledger.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use mesh30k_arrival::{self as arrival, ArrivalClock, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules};
 use mesh30k_arrival_core::hosted::Emulation;
+use mesh30k_blobs::{BlobError, BlobParts, Blobs, STALL_TIMEOUT};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_chain::base_services::BaseServices;
 use mesh30k_config::Config;
@@ -25,10 +27,11 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_sandbox::{Sandbox, SandboxSettings};
 use mesh30k_server::Member;
+use mesh30k_tasks::RunningParts;
 use mesh30k_tasks::attached::{AttachService, Attached, Tokens};
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
-use mesh30k_tasks::{RunningParts, TaskParts};
 use tokio_util::sync::CancellationToken;
 
 use super::NodeError;
@@ -90,22 +93,58 @@ pub(super) fn start_member(
         metrics: metrics.clone(),
         stop: stop.clone(),
     });
-    let tasks = mesh30k_tasks::start(TaskParts {
+    let blobs = start_blobs(base, config, data, me, host_key.clone(), &metrics, stop)?;
+    let services = mesh30k_tasks::Services {
         ledger: ledger.clone(),
         control: control.clone(),
         mesh: mesh.clone(),
+        arrival: arrival.clone(),
+        blobs: blobs.clone(),
+        sandbox: open_sandbox(config, data).map_err(NodeError::Sandbox)?,
+        attached: attached.clone(),
+        tokens: tokens.clone(),
+        running: reports.running.clone(),
         identity,
         host_key,
-        attached: attached.clone(),
-        arrival: arrival.clone(),
-        running: reports.running.clone(),
         settings: config.tasks.clone(),
         grid,
         metrics,
         shutdown: stop.clone(),
-    })?;
+    };
+    let tasks = mesh30k_tasks::start(services, &data.tasks())?;
     let conflicts = mesh30k_repair::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
-    Ok((service, Member { mesh, arrival, tasks, conflicts, attached, healer, attach_service, tokens, duties }))
+    Ok((service, Member { mesh, arrival, blobs, tasks, conflicts, attached, healer, attach_service, tokens, duties }))
+}
+
+fn open_sandbox(config: &Config, data: &DataDir) -> std::io::Result<Sandbox> {
+    let worker = vec![std::env::current_exe()?.into(), "sandbox-worker".into()];
+    Sandbox::new(SandboxSettings { worker, cache_dir: data.compiled(), parallel: config.tasks.parallel })
+}
+
+fn start_blobs(
+    BaseServices { ledger, control, roster, .. }: &BaseServices,
+    config: &Config,
+    data: &DataDir,
+    me: NodeId,
+    host_key: ActiveHostKey,
+    metrics: &Metrics,
+    stop: &CancellationToken,
+) -> Result<Blobs, BlobError> {
+    Blobs::start(BlobParts {
+        me,
+        context: ledger.context(),
+        key: Arc::new(move || host_key.get()),
+        control: control.clone(),
+        roster: roster.clone(),
+        dir: data.blobs(),
+        quota_bytes: config.blobs.quota_mib << 20,
+        replica_bytes: config.blobs.replica_mib << 20,
+        disk_reserve_bytes: ledger.disk().limits().resume_bytes,
+        repair_interval: Duration::from_secs(config.blobs.repair_s),
+        stall_timeout: STALL_TIMEOUT,
+        metrics: metrics.blobs.clone(),
+        stop: stop.clone(),
+    })
 }
 
 fn start_arrival(

@@ -1,273 +1,163 @@
-//! The task service and its handle.
+//! Starts the task service and serves the task lane.
 
-use std::sync::{Arc, Mutex};
+use std::path::Path;
+use std::sync::Arc;
 
-use mesh30k_arrival::ArrivalHandle;
-use mesh30k_chain::LedgerHandle;
-use mesh30k_config::TaskSettings;
-use mesh30k_grid::GridHandle;
-use mesh30k_keys::host_keys::ActiveHostKey;
-use mesh30k_keys::identity::NodeIdentity;
-use mesh30k_ledger::codec::decode;
-use mesh30k_ledger::features::escrow::{Escrow, TaskReceipt};
-use mesh30k_ledger::query;
-use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentId, EscrowId, Hash, TxId};
-use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::types::{AccountId, Hash};
 use mesh30k_membership_core::conflict::Work;
-use mesh30k_p2p::{AcceptError, Control, Inbound, Inbox};
+use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
+use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
-use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{access, lanes};
-use mesh30k_sandbox::{Runner, WasmiEngine};
-use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::spec::TaskSpec;
+use mesh30k_types::agent_name::AgentName;
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 
-use super::agent_keys::AgentKeys;
-use super::allowance::Allowance;
-use super::assignments::Assignments;
-use super::dispatch::{DispatchError, Dispatcher, OutputHistory};
-use super::host::{Host, PartFailures};
-use super::meter::EnergyMeter;
-use super::receipt_cache::{DonePart, ReceiptCache};
-use super::refusal::TaskRefusal;
-use super::running::RunningParts;
-use super::seal::AnswerKeys;
-use super::wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskCall, TaskModule};
-use crate::attached::Attached;
+use crate::attached::TokenId;
+use crate::executor::Executor;
+use crate::host::{Host, HostedPart};
+use crate::refusal::TaskRefusal;
+use crate::requester::{Task, TaskError, Tasks};
+use crate::services::Services;
+use crate::verifier::Verifier;
+use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
-const REQUESTS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 512;
 
-/// A request to run one part of an escrow's task.
-#[derive(Clone, Debug)]
-pub struct Dispatch {
-    /// The escrow that pays for the part.
-    pub escrow: EscrowId,
-    pub part: u32,
-    pub module: TaskModule,
-    pub input: Vec<u8>,
-    /// The hashes of all parts' inputs. Together with the module they determine the escrow's task id.
-    pub inputs: Vec<Hash>,
-    /// The preferred agent. If it is `None` or the agent fails, another agent is chosen based on the registry and the
-    /// active freezes.
-    pub agent: Option<AgentId>,
+/// An error from starting the task service.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Lane(#[from] AcceptError),
+    #[error(transparent)]
+    File(#[from] FileError),
 }
 
-/// The result of a completed part.
-#[derive(Clone, Debug)]
-pub struct Dispatched {
-    /// The receipt, signed by the host and the agent. The requester includes it in the transaction that pays for the
-    /// part.
-    pub receipt: TaskReceipt,
-    /// The output. It is encrypted if an attached agent produced it.
-    pub output: Vec<u8>,
-    /// The billed token counts. Set only for language models.
-    pub usage: Option<Usage>,
-}
-
-impl From<DonePart> for Dispatched {
-    fn from(DonePart { receipt, output, usage }: DonePart) -> Self {
-        Self { receipt, output, usage }
-    }
-}
-
-/// Dependencies of the task service.
-pub struct TaskParts {
-    pub ledger: LedgerHandle,
-    /// The network handle.
-    pub control: Control,
-    /// Provides the registry, freezes and mesh time.
-    pub mesh: MeshHandle,
-    /// Tracks the reliability of agents.
-    pub arrival: ArrivalHandle,
-    /// The running parts, shared with the heartbeat loop.
-    pub running: RunningParts,
-    pub attached: Attached,
-    /// The node's keys.
-    pub identity: Arc<NodeIdentity>,
-    /// The current host signing key.
-    pub host_key: ActiveHostKey,
-    /// The limits configured by the node's owner.
-    pub settings: TaskSettings,
-    /// The source of carbon intensity data for this machine's power grid, if configured.
-    pub grid: Option<GridHandle>,
-    /// Prometheus metrics.
-    pub metrics: Metrics,
-    /// Stops the service when cancelled.
-    pub shutdown: CancellationToken,
-}
-
-/// A handle for dispatching tasks. Clones share the same state.
+/// A handle to the task service. Clones share the same state.
 #[derive(Clone)]
 pub struct TaskHandle {
-    dispatcher: Arc<Dispatcher>,
+    services: Arc<Services>,
+    host: Arc<Host>,
+    verifier: Arc<Verifier>,
+    tasks: Arc<Tasks>,
 }
 
-/// Starts the task service. It serves task requests from other nodes and stops the tasks of frozen agents.
+/// Starts the task service, and resumes the tasks whose journals are in `dir`.
 ///
 /// # Errors
-/// Fails if the task lane already has a handler.
-pub fn start(parts: TaskParts) -> Result<TaskHandle, AcceptError> {
-    let inbox = parts.control.accept(lanes::TASK)?;
-    let runner = Runner::new(Arc::new(WasmiEngine::new()), parts.settings.ceiling(), parts.settings.parallel);
-    let host = Arc::new(Host {
-        ledger: parts.ledger,
-        mesh: parts.mesh,
-        arrival: parts.arrival,
-        allowance: Allowance::default(),
-        attached: parts.attached,
-        endings: PartFailures::default(),
-        is_enabled: parts.settings.enabled,
-        grants: parts.settings.granted(),
-        runner,
-        host_key: parts.host_key,
-        seal: AnswerKeys::new(&parts.identity.transport_key()),
-        agent_keys: AgentKeys::new(parts.identity),
-        meter: EnergyMeter::new(),
-        grid: parts.grid,
-        running: parts.running,
-        done: Mutex::new(ReceiptCache::default()),
-        metrics: parts.metrics,
-    });
-    spawn_restarted("tasks", (inbox, Arc::clone(&host), parts.shutdown.clone()), |(inbox, host, shutdown)| {
-        Box::pin(serve(inbox, host, shutdown))
-    });
-    spawn_restarted("task-freezes", (Arc::clone(&host), parts.shutdown), |(host, shutdown)| {
-        Box::pin(enforce_freezes(host, shutdown))
-    });
-    let dispatcher = Dispatcher {
-        host,
-        control: parts.control,
-        assignments: Mutex::new(Assignments::default()),
-        repeats: OutputHistory::default(),
-        placing: tokio::sync::Mutex::new(()),
-        done: Mutex::new(ReceiptCache::default()),
-    };
-    Ok(TaskHandle { dispatcher: Arc::new(dispatcher) })
+/// Fails if the task lane already has a handler, or `dir` cannot be read.
+pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
+    let (inbox, services) = (services.control.accept(lanes::TASK)?, Arc::new(services));
+    let executor = Arc::new(Executor::new(Arc::clone(&services)));
+    let host = Arc::new(Host::new(Arc::clone(&services), Arc::clone(&executor)));
+    let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
+    let tasks = Arc::new(Tasks::open(Arc::clone(&services), executor, Arc::clone(&verifier), dir)?);
+    let handle = TaskHandle { services, host, verifier, tasks };
+    spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| Box::pin(handle.serve(inbox)));
+    Ok(handle)
 }
 
 impl TaskHandle {
-    /// Runs one part on its assigned agent, failing over to other agents if necessary.
+    /// Stores a task and starts it. If a task with the same id exists, returns that task instead.
     ///
-    /// This is idempotent: repeating the same work returns the same receipt.
-    ///
-    /// # Errors
-    /// Returns [`DispatchError`] if the escrow does not cover the part or no agent completes it.
-    pub async fn dispatch(&self, order: Dispatch) -> Result<Dispatched, DispatchError> {
-        self.dispatcher.dispatch(order).await
-    }
-
-    /// Re-executes a task locally without payment and returns the hash of its output.
-    ///
-    /// Returns `None` if tasks are disabled on this node or the task fails.
-    pub async fn re_execute(&self, work: Work) -> Option<Hash> {
-        self.dispatcher.host.re_execute(work).await
-    }
-
-    /// Decrypts an output, using a key fetched from the host. `release` is the transaction that paid for the output.
+    /// `token` is the spending token that pays. It is charged the task's spending limit, and the task refunds the rest.
     ///
     /// # Errors
-    /// Returns [`DispatchError`] if the payment is not final, or the host provides no key or a wrong one.
-    pub async fn unseal(&self, release: TxId, sealed: &[u8]) -> Result<Vec<u8>, DispatchError> {
-        self.dispatcher.unseal(release, sealed).await
+    /// Returns a [`TaskError`] if the task is invalid, names no attached agent, or cannot be paid for or stored.
+    pub async fn submit(&self, spec: TaskSpec, token: Option<TokenId>) -> Result<Task, TaskError> {
+        self.tasks.submit(spec, token).await
     }
 
-    /// Returns an escrow as of the last final block, and the parts for which this node has a receipt.
-    ///
-    /// # Errors
-    /// Fails if the ledger state cannot be read.
-    pub fn show(&self, escrow: &EscrowId) -> Result<Option<(Escrow, Vec<u32>)>, StateError> {
-        let host = &self.dispatcher.host;
-        let Some(record) = host.ledger.read(|state| query::escrow(state, escrow))? else { return Ok(None) };
-        let mut parts = self.dispatcher.parts_of(escrow);
-        parts.extend(host.parts_of(escrow));
-        parts.sort_unstable();
-        parts.dedup();
-        Ok(Some((record, parts)))
-    }
-
-    /// Returns the escrow and part number of the work recently completed on this node, newest first.
+    /// Returns the tasks that this node remembers, newest first.
     #[must_use]
-    pub fn done_here(&self) -> Vec<(EscrowId, u32)> {
-        self.dispatcher.host.cache().parts()
+    pub fn list(&self) -> Vec<Task> {
+        self.tasks.list()
     }
 
-    /// Returns whether this node accepts tasks.
+    /// Returns the task whose id starts with `prefix`, in hexadecimal.
+    ///
+    /// # Errors
+    /// Fails unless exactly one task matches.
+    pub fn find(&self, prefix: &str) -> Result<Task, TaskError> {
+        self.tasks.find(prefix)
+    }
+
+    /// Returns the owner to which each short agent name is pinned.
+    #[must_use]
+    pub fn pins(&self) -> Vec<(AgentName, AccountId)> {
+        self.tasks.pins()
+    }
+
+    /// Returns the parts that this node has most recently delivered as a host, newest first.
+    #[must_use]
+    pub fn hosted(&self) -> Vec<HostedPart> {
+        self.host.deliveries()
+    }
+
+    /// Returns whether this node runs other nodes' tasks.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
-        self.dispatcher.host.is_enabled
+        self.services.settings.enabled
     }
 
-    /// Returns the cached receipts for an escrow, sorted by part. This includes receipts that this node issued as host
-    /// and those that it received as requester.
-    ///
-    /// If the requester does not pay, a host uses its own receipt to claim the payment.
+    /// Returns the account that pays for tasks by default.
     #[must_use]
-    pub fn receipts(&self, escrow: &EscrowId) -> Vec<TaskReceipt> {
-        let mut receipts = self.dispatcher.host.receipts_of(escrow);
-        // Prefer the receipts that this node issued as host, because they are signed with the current keys. Receipts
-        // cached as requester may predate a key rotation.
-        let is_known = |receipt: &TaskReceipt| receipts.iter().any(|own| own.report == receipt.report);
-        let others = self.dispatcher.receipts_of(escrow).into_iter().filter(|receipt| !is_known(receipt));
-        let others: Vec<TaskReceipt> = others.collect();
-        receipts.extend(others);
-        receipts.sort_by_key(|receipt| (receipt.report.part, receipt.report.input));
-        receipts
+    pub fn account(&self) -> AccountId {
+        self.services.account()
     }
-}
 
-async fn serve(inbox: &mut Inbox, host: &Arc<Host>, shutdown: &CancellationToken) {
-    let places = Arc::new(Semaphore::new(REQUESTS_MAX));
-    loop {
-        let inbound = tokio::select! {
-            inbound = inbox.recv() => inbound,
-            () = shutdown.cancelled() => return,
-        };
-        let Some(inbound) = inbound else { return };
-        let admitted = inbound.admit(&access::TASK.quota);
-        let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
-        let pass = match admitted {
-            Ok(pass) => pass,
-            Err(over) => {
-                reply.send(TaskAnswer::Refused(TaskRefusal::Busy(over.to_string())).to_bytes().into());
-                continue;
-            }
-        };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            let busy = TaskRefusal::Busy(format!("{REQUESTS_MAX} requests are already in progress"));
-            reply.send(TaskAnswer::Refused(busy).to_bytes().into());
-            continue;
-        };
-        let host = Arc::clone(host);
-        spawn("task", async move {
-            let answer = match decode::<TaskCall>(&body, REQUEST_BYTES_MAX) {
-                Ok(call) => host.handle(call, Some(peer)).await,
-                Err(error) => {
-                    tracing::debug!(%peer, %error, "cannot decode task request");
-                    TaskAnswer::Refused(TaskRefusal::Malformed(error.to_string()))
-                }
-            };
-            reply.send(answer.to_bytes().into());
-            drop((place, pass));
-        });
+    /// Runs the job of a reported conflict without payment, and returns the hash of its output. Returns `None` if the job
+    /// cannot be fetched, fails, or is too large to check.
+    pub async fn re_execute(&self, work: Work) -> Option<Hash> {
+        let ticket = decode(&work.ticket, MESSAGE_BYTES_MAX).ok()?;
+        Some(self.verifier.run(work.job, &ticket, u64::MAX).await.ok()??.output.blob().hash)
     }
-}
 
-/// The kill switch: stops an agent's running tasks when the agent is frozen.
-async fn enforce_freezes(host: &Host, shutdown: &CancellationToken) {
-    let mut changes = host.mesh.freezes().watch();
-    loop {
-        changes.borrow_and_update();
-        host.stop_frozen();
-        tokio::select! {
-            changed = changes.changed() => {
-                if changed.is_err() {
-                    return;
+    async fn serve(&self, inbox: &mut Inbox) {
+        let places = Arc::new(Semaphore::new(REQUESTS_MAX));
+        while let Some(Some(inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
+            let permit = inbound.admit(&access::TASK.quota).map_err(|error| error.to_string()).and_then(|permit| {
+                let place = Arc::clone(&places).try_acquire_owned();
+                Ok((permit, place.map_err(|_| format!("{REQUESTS_MAX} requests are already in progress"))?))
+            });
+            let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
+            match permit {
+                Err(reason) => reply.send(encode(&TaskAnswer::Refused(TaskRefusal::Busy(reason))).into()),
+                Ok(permit) => {
+                    let handle = self.clone();
+                    spawn("task-request", async move {
+                        let answer = handle.answer(peer, &body).await.unwrap_or_else(|refusal| {
+                            tracing::debug!(%peer, %refusal, "task request refused");
+                            TaskAnswer::Refused(refusal)
+                        });
+                        reply.send(encode(&answer).into());
+                        drop(permit);
+                    });
                 }
             }
-            () = shutdown.cancelled() => return,
+        }
+    }
+
+    async fn answer(&self, peer: PeerId, body: &[u8]) -> Result<TaskAnswer, TaskRefusal> {
+        let call = decode(body, MESSAGE_BYTES_MAX)
+            .map_err(|error| TaskRefusal::Declined(format!("malformed request: {error}")))?;
+        let from = self.services.ledger.roster().node_of(&peer).and_then(|node| self.services.node(node));
+        let from = from.ok_or_else(|| TaskRefusal::Unavailable("the requester is not registered".to_owned()))?;
+        match call {
+            TaskCall::Offer { module, mounts } => self.host.offer(from.id, module, mounts).await.map(TaskAnswer::Offer),
+            TaskCall::Run(request) => self.host.run(&from, *request).await,
+            TaskCall::Cancel(id) => {
+                self.host.cancel(from.id, id);
+                Ok(TaskAnswer::Cancelled)
+            }
+            TaskCall::Key { release } => self.host.key(&from, release).await.map(TaskAnswer::Key),
+            TaskCall::Attest { receipt, job, ticket } => {
+                let permit = self.services.control.admit(peer, &access::TASK_ATTEST.quota);
+                let _permit = permit.map_err(|error| TaskRefusal::Busy(error.to_string()))?;
+                self.verifier.attest(&receipt, *job, &ticket).await.map(TaskAnswer::Attestation)
+            }
         }
     }
 }

@@ -1,50 +1,53 @@
-//! Paid task execution for mesh30k nodes.
+//! Durable, verified and paid tasks.
 //!
-//! A requester locks funds in an escrow on the ledger, and agents on other nodes do the work. Neither side trusts the
-//! other. This crate implements both sides: dispatch on the requester's node, and execution on the agent's host. The
-//! work runs in the host's WASM sandbox or in an attached program.
+//! A task runs one program on many inputs, on machines whose owners do not trust each other. The program is a WASI
+//! command in the sandbox, or an attached agent. This crate has both sides, and drives the logic in `mesh30k-tasks-core`.
 //!
 //! # Main types
-//! - [`start`] starts the service from [`TaskParts`] and returns a [`TaskHandle`].
-//! - [`Dispatch`] describes one part of a task, and [`Dispatched`] holds its output and receipt.
-//! - [`TaskCall`], [`TaskAnswer`] and [`TaskRefusal`] are the messages between requester and host.
-//! - The `attached` module connects external programs, models and people as agents.
-//! - The `checkpoints` module saves and replicates the state of attached programs.
+//! - [`start`] starts the service from [`Services`] and returns a [`TaskHandle`].
+//! - [`Task`] is a task that this node runs for a client. It survives a restart.
+//! - [`wire`] has the messages between requester and host.
+//! - [`attached`] connects external programs, models and people as agents.
+//! - [`checkpoints`] saves and replicates the state of attached programs.
 //!
-//! # Data flow
-//! 1. The requester's node chooses an agent and sends one part to the agent's host.
-//! 2. The host checks the escrow in its own ledger, runs the part and meters its energy.
-//! 3. The host and the agent sign a receipt. The requester verifies it, or fails over to another agent.
-//! 4. The requester pays by releasing the part's funds from the escrow. That step is outside this crate.
+//! # Data flow of one part
+//! ```text
+//! requester                                   host
+//!   ask for offers                       -->  signs a quote
+//!   lock a slot in an escrow (ledger)
+//!   sign an order with a limit           -->  fetches the blobs, runs the job, pauses at the limit
+//!   store the encrypted output           <--  signs a receipt
+//!   sometimes run the job again
+//!   release the slot (ledger)
+//!   decrypt and store the output         <--  sends the key
+//! ```
+//! A part that runs on the requester's own node skips all of this and is free.
 //!
 //! # Invariants
-//! - A host starts a part only if an open, final escrow covers it.
-//! - Requests are idempotent: a repeated request gets the original receipt while it is cached.
-//! - An attached agent's answer stays encrypted until the ledger shows that it was paid for.
-//! - Freezing an agent stops its running tasks.
+//! - A host starts a part only if an open, final escrow covers the order.
+//! - An output stays encrypted until the ledger shows that it was paid for.
+//! - The requester pays only for an output that is on its disk, and pays each accepted execution once.
+//! - A task never spends more than its limit.
+//! - Freezing an agent stops its running parts.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod admission;
-mod agent_keys;
-mod allowance;
-mod assignments;
 pub mod attached;
-mod bill;
 pub mod checkpoints;
-mod dispatch;
+mod executor;
 mod handle;
 mod host;
 mod meter;
-mod placement;
-mod receipt_cache;
 mod refusal;
+mod requester;
 mod running;
 mod seal;
-mod wire;
+mod services;
+mod verifier;
+pub mod wire;
 
-pub use bill::Bill;
-pub use dispatch::{Attempt, DispatchError, WORK_BYTES_MAX};
-pub use handle::{Dispatch, Dispatched, TaskHandle, TaskParts, start};
+pub use handle::{StartError, TaskHandle, start};
+pub use host::HostedPart;
 pub use refusal::TaskRefusal;
+pub use requester::{FEE_RESERVE, Task, TaskError};
 pub use running::RunningParts;
-pub use wire::{REQUEST_BYTES_MAX, SkillCall, TaskAnswer, TaskCall, TaskModule, TaskRequest};
+pub use services::Services;

@@ -1,154 +1,111 @@
 //! Messages on the task lane.
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_api::modules::builtin;
-use mesh30k_ledger::codec::encode;
-use mesh30k_ledger::features::escrow::TaskReceipt;
-use mesh30k_ledger::types::{AgentId, EscrowId, Hash, TxId};
+use mesh30k_blobs::Ticket;
+use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
+use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
 use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::attached::Usage;
-use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::skill::Skill;
+use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::Job;
 
-use super::refusal::TaskRefusal;
+use crate::refusal::TaskRefusal;
 
 /// Maximum size of a request or response on the task lane, in bytes.
-pub const REQUEST_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
+pub const MESSAGE_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
+/// Inputs and outputs of up to this many bytes travel inside the message, which saves a blob transfer.
+pub(crate) const INLINE_BYTES_MAX: u64 = 64 << 10;
 
-/// The code that a task runs: a WebAssembly module or an attached agent's skill.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum TaskModule {
-    /// A built-in module, identified by name.
-    Builtin(String),
-    /// A WebAssembly binary.
-    Bytes(Vec<u8>),
-    /// No module: an attached agent does the work.
-    Skill(SkillCall),
-}
-
-/// A request for an attached agent's skill.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct SkillCall {
-    pub skill: Skill,
-    /// If set, only an agent with this name may do the work.
-    pub name: Option<AgentName>,
-    /// The chosen agent's price, as known to the requester's node. It is set after placement.
-    pub price_uftns: u64,
-}
-
-/// One part of a task, offered to an agent.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct TaskRequest {
-    /// The escrow that pays for the part.
-    pub escrow: EscrowId,
-    pub part: u32,
-    pub agent: AgentId,
-    pub module: TaskModule,
-    pub input: Vec<u8>,
-    /// The hashes of all parts' inputs. Together with the module they determine the escrow's task id.
-    pub inputs: Vec<Hash>,
-}
-
-/// A request to a host.
+/// A request to a host or a validator.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TaskCall {
-    Work(TaskRequest),
-    /// Requests the decryption key for an answer. `release` is the transaction that paid for the answer.
-    Key {
-        release: TxId,
-    },
+    /// Asks for the price and the expected delay of jobs that use this module and these mounts.
+    Offer { module: BlobRef, mounts: Vec<BlobRef> },
+    /// Starts a run and waits briefly for its result. The requester repeats the request to keep waiting.
+    Run(Box<RunRequest>),
+    /// Stops a run, which is then not paid.
+    Cancel(RunId),
+    /// Asks for the key of the output that the transaction `release` paid for.
+    Key { release: TxId },
+    /// Asks a validator to run a job and to confirm that the receipt for it is false.
+    Attest { receipt: Box<TaskReceipt>, job: Box<Job>, ticket: Box<Ticket> },
 }
 
-/// A host's response.
+/// An order with everything that a host needs to carry it out.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct RunRequest {
+    pub order: Signed<Order>,
+    pub work: Work,
+    /// The host's own quote. Required for a job.
+    pub quote: Option<Signed<Quote>>,
+    /// Permission to fetch the work's blobs.
+    pub ticket: Ticket,
+    /// The content of stdin, if it is small.
+    pub stdin: Option<Vec<u8>>,
+}
+
+/// A response to a [`TaskCall`].
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TaskAnswer {
-    /// The part was completed.
-    Done {
-        /// The receipt, signed by the host and the agent.
-        receipt: Box<TaskReceipt>,
-        /// The output. It is encrypted if an attached agent produced it.
-        output: Vec<u8>,
-        /// The billed token counts. Set only for language models.
-        usage: Option<Usage>,
+    Offer(HostOffer),
+    /// The run is in progress and has used about this much fuel.
+    Running {
+        fuel: u64,
     },
-    /// The request was refused or failed.
-    Refused(TaskRefusal),
-    /// The key that decrypts an output.
+    /// The run has reached the order's limit. It continues with an order whose limit is at least this amount.
+    NeedsFunds(Uftns),
+    Done(Box<Delivery>),
+    Cancelled,
     Key(Hash),
+    Attestation(Attestation),
+    Refused(TaskRefusal),
 }
 
-/// The idempotency key of a piece of work.
-///
-/// The key includes the input's hash to prevent cache poisoning. Otherwise an attacker could request a part first with
-/// a different input, and the real requester would receive that cached result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash)]
-pub(super) struct WorkId {
-    pub(super) escrow: EscrowId,
-    pub(super) part: u32,
-    pub(super) input: Hash,
+/// A host's price and current load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct HostOffer {
+    pub quote: Signed<Quote>,
+    /// Number of jobs that the host runs at the same time.
+    pub slots: u32,
+    /// Number of jobs that are running or waiting.
+    pub queued: u32,
+    /// Bytes of the module and the mounts that the host does not have from this requester.
+    pub missing_bytes: u64,
+    pub is_compiled: bool,
 }
 
-impl TaskModule {
-    /// Returns the WebAssembly binary, or `None` for a skill call or an unknown built-in module.
+/// A finished run: its receipt and its encrypted output.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Delivery {
+    pub receipt: TaskReceipt,
+    /// The billed token counts. Set only for language models.
+    pub usage: Option<Usage>,
+    pub output: SealedOutput,
+    /// Time spent fetching the inputs, in microseconds.
+    pub fetch_us: u64,
+    /// Time spent compiling the module, in microseconds.
+    pub compile_us: u64,
+}
+
+/// An encrypted output archive.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum SealedOutput {
+    Inline(Vec<u8>),
+    /// A blob that the requester fetches from the host.
+    Blob(BlobRef, Ticket),
+}
+
+impl SealedOutput {
+    /// Returns the size in bytes, which is also the size of the decrypted archive.
     #[must_use]
-    pub fn binary(&self) -> Option<&[u8]> {
+    pub const fn size(&self) -> u64 {
         match self {
-            Self::Builtin(name) => builtin(name).map(|module| module.wasm),
-            Self::Bytes(bytes) => Some(bytes),
-            Self::Skill(_) => None,
+            Self::Inline(bytes) => bytes.len() as u64,
+            Self::Blob(blob, _) => blob.size,
         }
     }
-
-    /// Returns the hash that identifies the module in an escrow, or `None` for an unknown built-in module.
-    #[must_use]
-    pub fn hash(&self) -> Option<Hash> {
-        if let Self::Skill(call) = self { Some(call.skill.module()) } else { self.binary().map(Hash::of) }
-    }
 }
 
-impl TaskRequest {
-    pub(super) fn work(&self) -> WorkId {
-        WorkId { escrow: self.escrow, part: self.part, input: Hash::of(&self.input) }
-    }
-}
-
-impl TaskAnswer {
-    /// Encodes the response. If it exceeds the lane's size limit, encodes a refusal instead.
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let bytes = encode(self);
-        if bytes.len() <= REQUEST_BYTES_MAX {
-            return bytes;
-        }
-        let (bytes, limit) = (bytes.len() as u64, REQUEST_BYTES_MAX as u64);
-        encode(&Self::Refused(TaskRefusal::AnswerTooLarge { bytes, limit }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn oversized_answer_becomes_refusal() {
-        let receipt = super::super::receipt_cache::tests::receipt(1);
-        let fits = TaskAnswer::Done { receipt: Box::new(receipt), output: vec![7; 1_000], usage: None };
-        assert_eq!(mesh30k_ledger::codec::decode::<TaskAnswer>(&fits.to_bytes(), REQUEST_BYTES_MAX).unwrap(), fits);
-        let large = TaskAnswer::Done { receipt: Box::new(receipt), output: vec![7; REQUEST_BYTES_MAX], usage: None };
-        let read: TaskAnswer = mesh30k_ledger::codec::decode(&large.to_bytes(), REQUEST_BYTES_MAX).unwrap();
-        assert!(matches!(read, TaskAnswer::Refused(TaskRefusal::AnswerTooLarge { .. })), "{read:?}");
-    }
-
-    #[test]
-    fn work_id_includes_input() {
-        let request = |input: &[u8]| TaskRequest {
-            escrow: Hash([1; 32]),
-            part: 3,
-            agent: AgentId(5),
-            module: TaskModule::Builtin("hello".to_owned()),
-            input: input.to_vec(),
-            inputs: Vec::new(),
-        };
-        assert_ne!(request(b"a").work(), request(b"b").work());
-        assert_eq!(request(b"a").work(), request(b"a").work());
-    }
-}
+/// Identifies a run on a host.
+pub(crate) type RunKey = (NodeId, RunId);

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 /// Maximum length of an agent name, in bytes.
 pub const NAME_BYTES_MAX: usize = 32;
 
-/// An agent name that is safe to use in a URL and to print on a terminal. It is unique on its node. Agents with the
-/// same name on different nodes are interchangeable.
+/// An agent name that is safe to use in a URL and to print on a terminal. It is unique on its node. The full name
+/// `name@account` adds the account of that node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(extend("pattern" = "^[A-Za-z0-9][A-Za-z0-9._:-]{0,31}$"))]

@@ -6,6 +6,7 @@
 //! - [`wire`]: the envelope of mesh messages, with hybrid logical clocks and duplicate detection.
 //! - [`command`]: operator commands that are signed for one chain, expire, and cannot be replayed.
 //! - [`agent_name`] and [`skill`]: how an attached agent is addressed, and which kind of work it accepts.
+//! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its result.
 //!
 //! A type belongs here only if two of those crates need it and neither owns it.
 #![cfg_attr(
@@ -21,7 +22,10 @@
 #![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
 
 pub mod agent_name;
+pub mod blob;
 pub mod command;
+pub mod job;
+pub mod output;
 pub mod skill;
 #[doc(hidden)]
 pub mod test_support;

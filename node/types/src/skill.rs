@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::{AgentClass, Capabilities, Hash, Uftns};
+use mesh30k_ledger::types::{AgentClass, Capabilities, Hash};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -89,18 +89,6 @@ impl Skill {
         }
     }
 
-    /// Returns the amount to reserve for the carbon charge.
-    ///
-    /// The charge depends on the running time, not on the price. If it exceeds the reserve, the work is lost. At the
-    /// default price and 480 g/kWh, the reserve covers ten minutes of inference or one hour of the other skills.
-    #[must_use]
-    pub const fn carbon_reserve(self) -> Uftns {
-        match self {
-            Self::Infer => Uftns::ftns(2),
-            Self::Run | Self::Review => Uftns::ftns(1),
-        }
-    }
-
     const fn word(self) -> &'static str {
         match self {
             Self::Run => "run",
@@ -122,12 +110,4 @@ impl fmt::Display for Skill {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(self.word())
     }
-}
-
-/// Returns a task's name, which is a hash of its module and inputs (one input per part). An escrow with this name pays
-/// only for that task.
-#[must_use]
-pub fn task_name(module: &Hash, inputs: &[Hash]) -> Hash {
-    let named: Vec<&[u8]> = std::iter::once(module).chain(inputs).map(|hash| hash.as_bytes().as_slice()).collect();
-    Hash::derive("mesh30k task name v1", &named)
 }

@@ -7,6 +7,7 @@
 //! | [`mesh`] | startup, idle cost and event timing of real nodes | processes that only sleep |
 //! | [`messages`] | message throughput per core and between processes | NATS |
 //! | [`registry`] | agent lookups and queries under constant updates | Redis |
+//! | [`tasks`] | task speed and overhead, blob transfer, placement | native code, GNU parallel, Temporal, rsync |
 //!
 //! A benchmark starts the baseline server itself, on the same host, and skips the comparison if that server is not
 //! installed. Each benchmark returns a report that can be printed as tables or serialised as JSON. [`tools`] provides
@@ -15,9 +16,11 @@
 
 pub mod arrival;
 mod baseline_server;
+mod folder;
 pub mod ledger;
 pub mod mesh;
 pub mod messages;
 pub mod program;
 pub mod registry;
+pub mod tasks;
 pub mod tools;

@@ -13,6 +13,7 @@ use mesh30k_bench::ledger::{self, LedgerOptions, replica};
 use mesh30k_bench::mesh::{self, MeshOptions};
 use mesh30k_bench::messages::{self, MessagesOptions};
 use mesh30k_bench::registry::{self, RegistryOptions};
+use mesh30k_bench::tasks::TaskBench;
 use mesh30k_sim::Scenario;
 use mesh30k_sim::StrategyKind;
 use serde::Serialize;
@@ -47,6 +48,8 @@ enum Bench {
     /// Benchmark ledger writes, transfers, failover and catch-up against etcd and PostgreSQL.
     #[command(after_help = "Example: mesh30k-bench ledger --out ledger")]
     Ledger(LedgerArgs),
+    #[command(flatten)]
+    Tasks(TaskBench),
 }
 
 /// Arguments of the ledger benchmark.
@@ -195,6 +198,10 @@ impl Bench {
             Self::Messages(args) => args.run(json),
             Self::Mesh(args) => args.run(json),
             Self::Ledger(args) => args.run(json),
+            Self::Tasks(bench) => {
+                let report = bench.run(json)?;
+                print(json, &report, &report.lines())
+            }
         }
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! 1. [`forming`] shows the elected leader, coordinators and cluster leads.
 //! 2. [`cascades`] makes all agents act at the same time; [`truth`] scores the result.
-//! 3. [`task`] runs and pays for a distributed task.
+//! 3. [`task`] runs a WASI program on other nodes and pays for it, after [`liar`] has caught a lying host.
 //! 4. [`vote`] changes a network parameter by a governance vote.
 //! 5. [`freeze`] pauses and resumes all agents.
 //! 6. [`closing`] shows each node's ledger height and memory use.
@@ -16,7 +16,10 @@ pub mod cascades;
 pub mod closing;
 pub mod forming;
 pub mod freeze;
+pub mod grid_job;
+pub mod liar;
 mod predictions;
+mod requester;
 pub mod stalls;
 pub mod task;
 pub mod truth;

@@ -83,7 +83,7 @@ impl Audit {
     }
 
     /// Recomputes one payment and compares it with the ledger's response. Only the base price is taken from the
-    /// response, because the unit price varies with utilisation.
+    /// response, because the host sets it.
     pub(super) fn paid_part(&mut self, sent: &Sent, answered: &PriceResponse) {
         let [base, carbon, premium, discount, green, total, returned] = answered.0.map(i128::from);
         let contracted = i128::from(sent.renewable_ppm);

@@ -79,7 +79,7 @@ impl Chain {
         let execution = execute(&self.state, &block).map_err(broken)?;
         self.transactions += block.transactions.len() as u64;
         self.state.apply(execution.changes);
-        self.sums.add_block(&self.state, &block, &execution.outcomes, &execution.due).map_err(broken)?;
+        self.sums.add_block(&self.state, &block, &execution.outcomes).map_err(broken)?;
         Ok(execution.outcomes)
     }
 

@@ -202,6 +202,7 @@ impl Replay {
                 amount_per_part: Uftns(order.amount()),
                 reserve_per_part: Uftns(order.amount()),
                 release_deadline: end,
+                mandate: None,
             };
             let opened = self.chain.sign(&who.key, Operation::EscrowOpen(open));
             let escrow = opened.id();

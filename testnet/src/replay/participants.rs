@@ -148,12 +148,10 @@ impl Participants {
             nodes: self.hosts.iter().map(Host::genesis).collect(),
             accounts,
             operators: Operators { threshold: 1, keys: vec![self.validator.public()] },
-            // A work unit is 0.1 J here, and the traced workloads use about 100 million units per hour. Hosting and
-            // validator rewards are disabled, because the auditor does not track minting.
+            // Rewards and the daily limit on discounts are disabled, because the auditor models neither.
             parameters: Parameters(
                 [
-                    (Parameter::TaskUnitPrice, 10),
-                    (Parameter::AgentStepUnits, 500_000),
+                    (Parameter::AccessAllowance, Parameter::AccessAllowance.bounds().1),
                     (Parameter::EmissionPerPeriod, 0),
                 ]
                 .into(),

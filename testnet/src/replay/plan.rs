@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_ledger::features::escrow::{EnergyMethod, FUEL_PER_UNIT, TaskReport, carbon_ug, task_units};
 use mesh30k_ledger::features::purpose::Purpose;
-use mesh30k_ledger::types::{AgentClass, AgentId, EscrowId, Hash, Region};
+use mesh30k_ledger::types::{AgentClass, AgentId, EscrowId, Hash, Region, Uftns};
 use mesh30k_sandbox::energy::{Usage, class_power_mw, measure};
 
 use super::data::{Day, HOUR_MS, WorkItem};
@@ -21,8 +21,8 @@ const FUEL_PER_MJ: u64 = 10_000;
 /// Energy per 10^9 fuel, in millijoules, for hosts that estimate energy from fuel. Their estimates are slightly below
 /// the nominal energy.
 const CALIBRATED_MJ_PER_GFUEL: u64 = 85_000;
-/// Amount reserved per work unit, in uFTNS: twice the unit price parameter.
-const AMOUNT_PER_UNIT: u64 = 20;
+/// The price that every host asks per work unit, in uFTNS. A work unit is 0.1 J here.
+const PRICE_PER_UNIT: u64 = 10;
 
 /// A planned escrow. It covers either one job, or all of one account's requests in one hour.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl PlannedEscrow {
     /// Returns the maximum payment to a part's worker. The same amount is reserved again for the carbon charge and
     /// premium.
     pub(super) fn amount(&self) -> u64 {
-        self.units_max.saturating_mul(AMOUNT_PER_UNIT)
+        self.units_max.saturating_mul(PRICE_PER_UNIT)
     }
 }
 
@@ -195,6 +195,7 @@ impl Work {
             output: Hash::of(b"out"),
             exit_code: 0,
             fuel: self.fuel(),
+            price: Uftns(task_units(self.fuel()).saturating_mul(PRICE_PER_UNIT)),
             wall_us: self.piece.wall_us,
             peak_memory_bytes: 0,
             energy_mj: energy.energy_mj,

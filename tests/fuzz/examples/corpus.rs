@@ -10,7 +10,7 @@ use mesh30k_consensus::finality::snapshot::Pair;
 use mesh30k_fuzz::common::{key, operator, vote};
 use mesh30k_fuzz::files::ARCHIVE;
 use mesh30k_fuzz::operations::Step;
-use mesh30k_fuzz::wire::{self, ledger, sectors, tasks};
+use mesh30k_fuzz::wire::{self, ledger, sectors};
 use mesh30k_fuzz::world::CERTIFIED;
 use mesh30k_fuzz::{lanes, orders, raft, scene, sign_log, snapshot};
 use mesh30k_ledger::codec::encode;
@@ -18,10 +18,11 @@ use mesh30k_ledger::export::export;
 use mesh30k_ledger::finality::SignedHeader;
 use mesh30k_ledger::restore::belongs_in_snapshot;
 use mesh30k_ledger::state::StateRead as _;
-use mesh30k_ledger::types::{AgentId, ClusterId, Epoch, Hash, Height, NodeId, Round, SectorId, TimeMs};
+use mesh30k_ledger::types::{ClusterId, Epoch, Hash, Height, NodeId, Round, SectorId, TimeMs};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::heartbeat::{BatchKind, HostBatch};
 use mesh30k_membership_core::lead::{LeaseGrant, SectorEntry};
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::Hlc;
 
@@ -206,6 +207,7 @@ fn logs_and_frames() -> Vec<Input> {
         ("event_wire", wire::event::samples()),
         ("conflict_wire", wire::conflicts::samples()),
         ("heal_wire", wire::heal::samples()),
+        ("task_wire", wire::tasks::samples()),
         ("operator_order", orders::samples()),
     ] {
         inputs.extend(samples.into_iter().map(|(name, bytes)| input(target, name, bytes)));
@@ -244,14 +246,6 @@ fn messages() -> Vec<Input> {
     let notice = sectors::ControlNotice::Batch { sector: SectorId(1), batch: batch.clone() };
     let coordinator = sectors::Coordinator { term: 4, node: NodeId(1) };
     let leads = sectors::SectorGossip::Leads { sector: SectorId(1), coordinator };
-    let request = tasks::TaskRequest {
-        escrow: Hash([1; 32]),
-        part: 3,
-        agent: AgentId(5),
-        module: tasks::TaskModule::Builtin("hello".to_owned()),
-        input: b"a".to_vec(),
-        inputs: vec![Hash::of(b"a")],
-    };
     vec![
         kind("ledger_wire", "announcement", 0, &announcement),
         kind("ledger_wire", "ask-blocks", 1, &ask),
@@ -263,34 +257,23 @@ fn messages() -> Vec<Input> {
         kind("sector_wire", "leads", 1, &leads),
         kind("sector_wire", "batches", 2, &SectorEntry::HostBatches(vec![batch])),
         kind("sector_wire", "leases", 2, &SectorEntry::Leases(vec![lease])),
-        kind("task_wire", "request", 0, &tasks::TaskCall::Work(request)),
     ]
 }
 
 fn texts() -> Vec<Input> {
     let signed = hex::encode(CERTIFIED.block.transactions[0].to_bytes());
     let body = |kind: u8, text: String| [&[kind], text.as_bytes()].concat();
-    let escrow = Hash([1; 32]);
+    let (id, blob) = (Hash([1; 32]), serde_json::json!(BlobRef::of(b"a")));
+    let program = format!(r#"{{"wasm":{{"module":{blob},"args":["cat"]}}}}"#);
+    let task = format!(r#"{{"id":"{id}","label":"cat","program":{program},"parts":[{{"stdin":{blob}}}]}}"#);
     let plan = r#"{"strategy":"hold","at_us":5,"sector":1,"classes":["A"],"capabilities":["compute"],"agents":[1,2],"sample":2}"#;
     let point = r#"{"zone":"DE","carbonIntensity":390.5,"datetime":"2026-11-28T20:00:00.000Z","isEstimated":true}"#;
-    // Layout: magic bytes, entry count, line count, rejected count, and the totals of one power grid.
-    let mut output = b"MCA1".to_vec();
-    output.extend_from_slice(&1_u32.to_le_bytes());
-    for word in [9, 1, u64::from_be_bytes(*b"CISO\0\0\0\0"), 4, 0, 400, 90, 110] {
-        output.extend_from_slice(&word.to_le_bytes());
-    }
     vec![
         input("api_body", "hex", body(0, format!(r#"{{"hex":"{signed}"}}"#))),
         input("api_body", "batch", body(1, format!(r#"{{"hex":["{signed}"]}}"#))),
         input("api_body", "plan", body(2, plan.to_owned())),
-        input(
-            "api_body",
-            "dispatch",
-            body(3, format!(r#"{{"escrow":"{escrow}","part":0,"module_name":"hello","input_hex":"00","inputs":[]}}"#)),
-        ),
+        input("api_body", "task", body(3, task)),
         input("grid_document", "latest", point),
         input("grid_document", "history", format!(r#"{{"zone":"DE","history":[{point}]}}"#)),
-        input("task_output", "one", output.clone()),
-        input("task_output", "two", [output.as_slice(), &output].concat()),
     ]
 }

@@ -1,7 +1,7 @@
 //! Fuzz target for HTTP API request bodies.
 
 use mesh30k_api::events::PlanRequest;
-use mesh30k_api::tasks::DispatchRequest;
+use mesh30k_api::tasks::TaskSpec;
 use mesh30k_api::transactions::{BatchBody, HexBody};
 use mesh30k_arrival_core::event::SignedEvent;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction};
@@ -25,6 +25,6 @@ pub fn api_body(bytes: &[u8]) {
             }
         }
         2 => drop(stable_json::<PlanRequest>(bytes)),
-        _ => drop(stable_json::<DispatchRequest>(bytes)),
+        _ => drop(stable_json::<TaskSpec>(bytes).map(|spec| spec.check())),
     }
 }

@@ -17,13 +17,10 @@ pub mod common;
 #[path = "../../../ledger/tests/it/bad_input/scene.rs"]
 pub mod scene;
 
-// The included source files import these crates, so alias them to this crate.
+// The included source files import this crate, so alias it to this crate.
 extern crate self as mesh30k_runtime;
-extern crate self as mesh30k_sandbox;
-pub use execution::ExecutionError;
 
 pub mod api;
-pub mod execution;
 pub mod files;
 pub mod grid;
 pub mod group;
@@ -38,3 +35,9 @@ pub mod strict;
 pub mod targets;
 pub mod wire;
 pub mod world;
+
+// The task lane's source files also import the blob store and the sandbox, which are too heavy to build here.
+extern crate self as mesh30k_blobs;
+extern crate self as mesh30k_sandbox;
+use wire::tasks::refusal;
+pub use wire::tasks::{BlobError, SandboxError, Ticket};

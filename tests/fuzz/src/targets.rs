@@ -27,7 +27,6 @@ pub const ALL: &[(&str, Target)] = &[
     ("sign_log", crate::sign_log::sign_log),
     ("snapshot_chunk", crate::snapshot::chunk),
     ("snapshot_manifest", crate::snapshot::manifest),
-    ("task_output", crate::execution::task_output),
     ("task_wire", crate::wire::tasks::task_wire),
     ("transaction", crate::objects::transaction),
     ("vote", crate::objects::vote),

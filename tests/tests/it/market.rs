@@ -109,9 +109,8 @@ fn node_owner_sells_compute(mesh: &TestMesh, shell: &Shell) {
         ],
     );
     let locked = json(shell, &["market", "status", made(&ordered)]);
-    // The reserve is set automatically to ten times the carbon charge of ten units. Bob is on the access list and pays
-    // no premium.
-    assert_eq!(locked["escrow"]["locked"], 10_500, "{locked}");
+    // The reserve for carbon is 15 % of the price. Bob is on the access list and pays no premium.
+    assert_eq!(locked["escrow"]["locked"], 11_500, "{locked}");
     // The owner can spend the node's earnings.
     json(shell, &["ledger", "send", "0.5", key, "--from", "alice"]);
     json(shell, &["ledger", "send", "0.25", "bob", "--from", key]);

@@ -10,13 +10,13 @@ use mesh30k_api::status::{NatKind, Reachability, Status};
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_client::ApiClient;
 use mesh30k_client::events::{self, EventRequest};
-use mesh30k_client::tasks::{self, Module, TaskOrder};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_keys::keystore::{Keystore, Passphrase};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::internet::{Internet, Machine, Router};
+use mesh30k_tests::tasks::paid_cat;
 use mesh30k_tests::wait::{Stopwatch, wait_since, wait_until};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -140,7 +140,7 @@ impl Network {
     /// Waits until the node's agents have answered an event and one of them has been paid for a task. Returns the time
     /// elapsed on `since`.
     fn useful(&self, home: &Site, since: Stopwatch, after: &str) -> Duration {
-        let agents = home.agents();
+        let (host, agents) = (home.id(), home.agents());
         let operator = self.operator_at(&self.servers[0]);
         let order = EventRequest { agents: agents.clone(), ..EventRequest::cascade(Strategy::Hold) };
         wait_since(since, &format!("useful after {after}"), TIMEOUT, || {
@@ -148,7 +148,7 @@ impl Network {
             if report.ready != agents.len() as u64 || report.hedged > 0 {
                 return Err(format!("{report:?}\n{}", home.node().said()));
             }
-            work(&operator, agents[0], 10)
+            paid_cat(&operator, &[host], b"hello")
         });
         eprintln!("useful {:.1?} after {after}", since.elapsed());
         since.elapsed()
@@ -173,14 +173,6 @@ impl Network {
     }
 }
 
-/// Runs a paid task with `bytes` of input and output. Fails if a different agent than `agent` runs it.
-fn work(payer: &Wallet, agent: AgentId, bytes: usize) -> Result<(), String> {
-    let order = TaskOrder { agent: Some(agent), ..TaskOrder::new(Module::Named("hello".into()), vec![vec![7; bytes]]) };
-    let part = tasks::run(payer, &order, &|_| {}).map_err(|error| error.to_string())?.parts.remove(0);
-    assert!(part.output.len() > bytes && part.price_uftns > 0);
-    if part.agent == agent { Ok(()) } else { Err(format!("agent {} did it, not {agent}", part.agent)) }
-}
-
 #[test]
 fn nodes_behind_nat_join_work_and_reconnect() {
     let Some(mut network) = Network::found() else { return };
@@ -197,8 +189,8 @@ fn nodes_behind_nat_join_work_and_reconnect() {
     open.wait_for("it is dialled", |status| status.reachability == Reachability::Direct);
     eprintln!("{}\n{}", symmetric.node().said(), symmetric.run_ok("doctor"));
 
-    let worker = symmetric.agents()[0];
-    work(&network.operator_at(&restricted), worker, (1 << 20) - 2_048).expect("a task from home to home");
+    let host = symmetric.id();
+    paid_cat(&network.operator_at(&restricted), &[host], &vec![7; 2 << 20]).expect("a task from home to home");
     network.changes_address(&mut symmetric);
     network.sleeps(&mut restricted, Duration::ZERO);
 

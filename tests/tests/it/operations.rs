@@ -62,7 +62,7 @@ fn refused(answer: &CommandOutput, code: i32, parts: &[&str]) {
 fn event_operations_work_end_to_end() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start(3, 3, 60);
-    let shell = Shell::of(home.path(), &mesh);
+    let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
     let mut setup = Setup { mesh, shell, home: home.path().to_owned(), machines: 0 };
     setup.machines = number(&setup.json(&["event", "cascade", "--wait-all"]), "/report/enrolled");
     assert!(setup.machines >= 40, "{}", setup.machines);
@@ -201,12 +201,16 @@ fn queries_and_delegation(setup: &Setup) {
     let unknown = setup.shell.run(&["mesh", "history", "--agent", "999999"]);
     refused(&unknown, 4, &["no history of agent 999999"]);
 
-    let done = setup.json(&["event", "dispatch", "hello", "--key", "alice"]);
-    assert_eq!(number(&done, "/result/receipts_verified"), 1, "{done}");
-    assert_eq!(number(&done, "/result/parts/0/agent"), number(&done, "/best/agent"), "the best one did it: {done}");
-    let named = setup.json(&["event", "dispatch", "hello", "--class", word(&done, "/best/class"), "--key", "bob"]);
+    let dispatch = |flags: &str| -> Value {
+        let command = format!("event dispatch toolbox.wasm --remote --no-cache --json {flags} -- true");
+        serde_json::from_str(&setup.shell.run_ok(&command)).unwrap()
+    };
+    let done = dispatch("--key alice");
+    assert_eq!(number(&done, "/task/bill/verified_parts"), 1, "{done}");
+    assert_eq!(number(&done, "/parts/0/result/run/host"), number(&done, "/best/host"), "the best one did it: {done}");
+    let named = dispatch(&format!("--class {} --key bob", word(&done, "/best/class")));
     assert_eq!(word(&named, "/best/class"), word(&done, "/best/class"));
-    let nobody = setup.shell.run(&["event", "dispatch", "hello", "--sector", "77", "--key", "alice"]);
+    let nobody = setup.shell.run(&["event", "dispatch", "toolbox.wasm", "--sector", "77", "--key", "alice"]);
     refused(&nobody, 4, &["no agent that can run tasks"]);
 }
 

@@ -11,10 +11,10 @@ use mesh30k_tests::wait::wait_until;
 #[test]
 fn status_why_and_top_explain_problems() {
     let home = tempfile::tempdir().unwrap();
-    let mut mesh = TestMesh::start(1, 1, 24);
-    let shell = Shell::of(home.path(), &mesh);
+    let mut mesh = TestMesh::start(2, 1, 24);
+    let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
     says(&shell, "why not-ready", "This node is ready.");
-    work_and_pay(&shell);
+    work_and_pay(&shell, &mesh.node(2).api_url());
     a_vote(&shell);
     shell.run_ok("freeze --reason drill --minutes 10");
     says(&shell, "why no-work", "Everything is frozen: “drill”");
@@ -37,20 +37,19 @@ fn says(shell: &Shell, command: &str, words: &str) {
     assert!(said.lines().all(|line| line.chars().count() <= 80 || line.contains("$ mesh30k")), "{said}");
 }
 
-fn work_and_pay(shell: &Shell) {
+/// A node's own tasks are free, so the task comes from the node at `customer`.
+fn work_and_pay(shell: &Shell, customer: &str) {
     says(shell, "why no-work", "There is no demand");
     says(shell, "why no-work", "as active");
     says(shell, "why unpaid", "has completed no task");
     assert_eq!(shell.run(&["why", "no-work", "a&b c"]).code, Some(4));
-    shell.run_ok("task run hello --key alice");
+    shell.run_ok(&format!("task run toolbox.wasm --remote --key alice --api {customer} -- true"));
     says(shell, "why unpaid", "Requesters have paid for 1 of");
     says(shell, "status", "FTNS for 1 task");
-    let opened: serde_json::Value = serde_json::from_str(&shell.run_ok("task open hello --key alice --json")).unwrap();
-    let task = opened["escrow"].as_str().unwrap();
-    says(shell, &format!("why task {task}"), "The task is open, with 0 of 1 part paid");
-    shell.run_ok(&format!("task work {task} hello --unpaid --key alice"));
-    says(shell, &format!("why task {task}"), "has not paid for 1 part already completed");
-    says(shell, "why unpaid", "--role host --key node");
+    let opened = shell.run_ok("escrow open toolbox.wasm --key alice --json");
+    let opened: serde_json::Value = serde_json::from_str(&opened).unwrap();
+    let shown = shell.run_ok(&format!("escrow show {}", opened["escrow"].as_str().unwrap()));
+    assert!(shown.contains("open, 0 of 1 part"), "{shown}");
     says(shell, &format!("why transaction {}", "5f".repeat(32)), "is not in this node's mempool or stored blocks");
 }
 

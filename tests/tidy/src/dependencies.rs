@@ -21,7 +21,7 @@ const PURE: [&str; 12] = [
 ];
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure crates.
-const WITH_IO: [&str; 20] = [
+const WITH_IO: [&str; 21] = [
     "p2p",
     "node/client",
     "node/runtime",
@@ -29,6 +29,7 @@ const WITH_IO: [&str; 20] = [
     "node/tasks/sandbox",
     "node/config",
     "node/grid",
+    "node/blobs",
     "node/chain",
     "node/arrival",
     "node/membership",

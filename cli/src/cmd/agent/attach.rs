@@ -12,6 +12,7 @@ use mesh30k_api::agents::{AttachAnswer, AttachedRow, Declaration};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
+use mesh30k_tasks_core::attached::{AllowList, Caller};
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
 use mesh30k_types::skill::Skill;
 
@@ -37,7 +38,7 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Args)]
 #[command(group(ArgGroup::new("backend").required(true).args(["program", "model", "person", "manual"])))]
 pub(crate) struct Attach {
-    /// Agent name; agents with the same name on different nodes share tasks.
+    /// Agent name. The full name is NAME@ACCOUNT, with this node's account.
     #[arg(required_unless_present_any = ["model", "person"])]
     name: Option<AgentName>,
     /// The program to run, and its arguments.
@@ -59,6 +60,10 @@ pub(crate) struct Attach {
     /// Print the agent's token without starting a program. Use this if your program calls the work API directly.
     #[arg(long)]
     manual: bool,
+    /// Who may call the agent: anyone, owner or an account. Repeat the option for several accounts. This node's own
+    /// account is always allowed.
+    #[arg(long, value_name = "WHO", default_value = "anyone")]
+    allow: Vec<Caller>,
     /// Skill to offer: run, infer or review [default: run for a program, infer for a model, review for a person]
     #[arg(long)]
     skill: Option<Skill>,
@@ -78,11 +83,8 @@ pub(crate) struct Attach {
     #[arg(long, value_name = "TEXT", default_value = "Say hello in five words.")]
     trial: String,
     /// Skip the trial task.
-    #[arg(long, conflicts_with_all = ["trial", "key"])]
+    #[arg(long, conflicts_with = "trial")]
     no_trial: bool,
-    /// Key that pays for the trial task [default: alice on a local testnet; otherwise the trial is unpaid]
-    #[arg(long)]
-    key: Option<String>,
 }
 
 /// The reason why the agent stopped serving.
@@ -124,7 +126,7 @@ impl Attach {
         // Only the first stop reason is kept.
         let (end, ends) = sync_channel(1);
         crate::signal::on_signal(end.clone(), End::Signal)?;
-        let resident = self.program().filter(|_| self.resident);
+        let resident = self.program()?.filter(|_| self.resident);
         let shared = (session.clone(), owner.clone(), Arc::clone(&server), end.clone());
         thread::spawn(move || {
             let (session, owner, server, end) = shared;
@@ -161,10 +163,8 @@ impl Attach {
         if let End::Failed(error) = why { Err(error) } else { Ok(()) }
     }
 
-    fn program(&self) -> Option<Program> {
-        self.program
-            .split_first()
-            .map(|(path, arguments)| Program { path: path.clone(), arguments: arguments.to_vec() })
+    fn program(&self) -> Result<Option<Program>> {
+        self.program.split_first().map(|(path, arguments)| Program::find(path, arguments)).transpose()
     }
 
     fn declaration(&self) -> Result<Declaration> {
@@ -186,6 +186,7 @@ impl Attach {
             slots: self.slots,
             lease_ms: if self.manual { MANUAL_LEASE_MS } else { LEASE_MS },
             energy: self.energy,
+            allow: AllowList(self.allow.clone()),
         })
     }
 
@@ -195,7 +196,7 @@ impl Attach {
             say(session, format!("{wanted} is served at {}", model.server));
             return Ok(Some(Box::new(model)));
         }
-        Ok(match self.program() {
+        Ok(match self.program()? {
             Some(program) => Some(Box::new(program)),
             None if self.manual => None,
             None => Some(Box::new(Person::at_terminal())),
@@ -204,10 +205,12 @@ impl Attach {
 
     fn introduce(&self, session: &Session, owner: &ApiClient, row: &AttachedRow) -> Result<()> {
         let AttachedRow { name, agent, skill, price_uftns, .. } = *row;
-        say(session, format!("{name} is agent {agent}: skill {skill}, {price_uftns} for {}", skill.unit()));
+        say(session, format!("{} is agent {agent}", row.full_name()));
+        say(session, format!("  skill    {skill}, {price_uftns} for {}", skill.unit()));
+        say(session, format!("  allow    {}", row.allow));
         trial::wait_listed(owner, row)?;
         if !self.no_trial {
-            trial::run(session, owner, row, &self.trial, self.key.as_deref())?;
+            trial::run(session, owner, row, &self.trial)?;
             // Skip the trial event for a `--resident` program. The program would treat the event as real and could
             // cause side effects.
             if !self.resident {
@@ -216,8 +219,7 @@ impl Attach {
         }
         print_answer(session, row, |_| {
             line(format!("{name} is ready until Ctrl-C. In another terminal:"));
-            let key = trial::demo_key(session).unwrap_or("KEY");
-            line(format!("  mesh30k task run {name} --text \"...\" --key {key}"));
+            line(format!("  mesh30k task run {name} --text \"...\""));
         })
     }
 }

@@ -36,12 +36,24 @@ pub(super) struct Attempt {
 
 /// Returns a retryable failure: this agent failed, but another may succeed.
 pub(super) fn retryable_failure(reason: impl Into<String>) -> FailRequest {
-    FailRequest { reason: reason.into(), retry: true }
+    FailRequest { reason: reason.into(), retry: true, exit_code: None }
 }
 
 /// Returns a permanent failure: the input would fail on any agent.
 pub(super) fn permanent_failure(reason: impl Into<String>) -> FailRequest {
-    FailRequest { reason: reason.into(), retry: false }
+    FailRequest { reason: reason.into(), retry: false, exit_code: None }
+}
+
+/// Returns the offer's input for a backend that accepts only text.
+pub(super) fn text_of(offer: &Offer) -> Result<&str, FailRequest> {
+    std::str::from_utf8(&offer.input).map_err(|_| permanent_failure("this agent accepts only UTF-8 text as input"))
+}
+
+/// Appends `bytes` to `tail`, and drops the oldest bytes beyond `bytes_max`.
+pub(super) fn keep_tail(tail: &mut Vec<u8>, bytes: &[u8], bytes_max: usize) {
+    tail.extend_from_slice(bytes);
+    let excess = tail.len().saturating_sub(bytes_max);
+    tail.drain(..excess);
 }
 
 impl Attempt {
@@ -80,10 +92,7 @@ impl Attempt {
     }
 
     pub(super) fn log(&self, bytes: &[u8]) {
-        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
-        log.extend_from_slice(bytes);
-        let excess = log.len().saturating_sub(LOG_BYTES_MAX);
-        log.drain(..excess);
+        keep_tail(&mut self.log.lock().unwrap_or_else(PoisonError::into_inner), bytes, LOG_BYTES_MAX);
     }
 
     pub(super) fn take_log(&self) -> String {
@@ -96,7 +105,7 @@ impl Attempt {
 #[cfg(test)]
 pub(super) fn ask(backend: &dyn Backend, input: &str, limit_ms: u64) -> Result<String, (String, bool)> {
     let offer =
-        Offer::new(mesh30k_tasks_core::attached::OfferKind::Task, mesh30k_ledger::types::Hash::ZERO, input.to_owned());
+        Offer::new(mesh30k_tasks_core::attached::OfferKind::Task, mesh30k_ledger::types::Hash::ZERO, input.into());
     let answer = backend.answer(&offer, &Attempt::begin(SpanMs(limit_ms)));
-    answer.map(|done| done.output).map_err(|failed| (failed.reason, failed.retry))
+    answer.map(|done| String::from_utf8(done.output).unwrap()).map_err(|failed| (failed.reason, failed.retry))
 }

@@ -11,7 +11,7 @@ use mesh30k_client::bypass_proxy_if_local;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer};
 use serde_json::{Value, json};
 
-use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure};
+use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure, text_of};
 
 /// Default addresses of Ollama, llama.cpp and vLLM.
 const DEFAULT_SERVERS: [&str; 3] = ["http://127.0.0.1:11434", "http://127.0.0.1:8080", "http://127.0.0.1:8000"];
@@ -90,7 +90,7 @@ impl Model {
 impl Backend for Model {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
         let (sender, answers) = sync_channel(1);
-        let (model, request, shared) = (self.clone(), self.request(&offer.input), attempt.clone());
+        let (model, request, shared) = (self.clone(), self.request(text_of(offer)?), attempt.clone());
         thread::spawn(move || sender.send(model.complete(&request, &shared)));
         attempt.wait(&answers)?
     }
@@ -106,7 +106,7 @@ fn http(server: &str, timeout: Duration) -> ureq::Agent {
 }
 
 fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
-    let mut done = DoneRequest { output: String::new(), usage: None };
+    let mut done = DoneRequest { output: Vec::new(), usage: None };
     for line in stream.take(STREAM_BYTES_MAX).lines().map_while(Result::ok) {
         let Some(data) = line.strip_prefix("data:").map(str::trim) else { continue };
         if data == "[DONE]" {
@@ -117,7 +117,7 @@ fn read_stream(stream: impl BufRead, attempt: &Attempt) -> Answer {
             };
         }
         let chunk: Value = serde_json::from_str(data).unwrap_or_default();
-        done.output.push_str(chunk["choices"][0]["delta"]["content"].as_str().unwrap_or_default());
+        done.output.extend(chunk["choices"][0]["delta"]["content"].as_str().unwrap_or_default().bytes());
         done.usage = serde_json::from_value(chunk["usage"].clone()).ok().or(done.usage);
         if attempt.is_over() || done.output.len() > OUTPUT_BYTES_MAX || !chunk["error"].is_null() {
             break;
@@ -145,7 +145,7 @@ mod tests {
         let attempt = Attempt::begin(SpanMs(60_000));
         let usage = "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":3,\"completion_tokens\":2}}\n";
         let done = read_stream([WORD, WORD, usage, "data: [DONE]\n"].concat().as_bytes(), &attempt).unwrap();
-        assert_eq!((done.output.as_str(), done.usage.unwrap().completion_tokens), ("lala", 2));
+        assert_eq!((done.output.as_slice(), done.usage.unwrap().completion_tokens), (b"lala".as_slice(), 2));
         for broken in [WORD.to_owned(), [WORD, "data: {\"error\":{}}\ndata: [DONE]\n"].concat()] {
             assert!(read_stream(broken.as_bytes(), &attempt).unwrap_err().retry);
         }

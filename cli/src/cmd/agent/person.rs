@@ -9,7 +9,7 @@ use mesh30k_api::work::DoneRequest;
 use mesh30k_tasks_core::attached::Offer;
 use mesh30k_terminal::wrap;
 
-use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure};
+use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure, text_of};
 use crate::output::note;
 
 /// Maximum number of buffered input lines.
@@ -32,7 +32,8 @@ impl Person {
 
 impl Backend for Person {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
-        if offer.input.lines().count().max(offer.input.len() / COLUMNS) > LINES_MAX {
+        let question = text_of(offer)?;
+        if question.lines().count().max(question.len() / COLUMNS) > LINES_MAX {
             return Err(permanent_failure(format!(
                 "the question is too long for a person: the limit is {LINES_MAX} lines of {COLUMNS} bytes"
             )));
@@ -43,13 +44,13 @@ impl Backend for Person {
             typed.try_iter().for_each(drop);
         }
         note("");
-        offer.input.lines().flat_map(|line| wrap(line, "  | ", COLUMNS)).for_each(note);
+        question.lines().flat_map(|line| wrap(line, "  | ", COLUMNS)).for_each(note);
         note("  Type your answer on one line (leave it empty to skip the task):");
         let output = attempt.wait(&typed)?;
         if output.trim().is_empty() {
             Err(retryable_failure("the person skipped the task"))
         } else {
-            Ok(DoneRequest { output, usage: None })
+            Ok(DoneRequest { output: output.into_bytes(), usage: None })
         }
     }
 }

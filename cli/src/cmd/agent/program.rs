@@ -1,21 +1,34 @@
 //! Subprocess backend: runs a program once per job, with the input on stdin and the result on stdout.
 
 use std::io::{self, Read, Write as _};
+use std::num::NonZeroU8;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::thread;
+use std::time::Duration;
+use std::{env, thread};
 
-use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX};
+use anyhow::Result;
+use mesh30k_api::work::{DoneRequest, FailRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX};
 use mesh30k_keys::keystore::PASSPHRASE_VARIABLE;
 use mesh30k_runtime::supervise::die_with_parent;
-use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer};
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use mesh30k_tasks::attached::contains_token;
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind};
+use rustix::fs::{Access, access};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 
-use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure};
+use super::attempt::{Answer, Attempt, Backend, keep_tail, permanent_failure, retryable_failure};
+use super::reaper::GRACE;
 use super::state_file::StateFile;
 use crate::cmd::mcp::TOKEN_VARIABLE;
+use crate::exit::UsageError;
 
+/// The command line that runs a program under a reaper. The path stays valid after `mesh30k update` replaces the file.
+const REAPER: [&str; 4] = ["/proc/self/exe", "agent", "reaper", "--"];
+/// Maximum time for the reaper to stop a program and its descendants.
+const STOP_MAX: Duration = GRACE.saturating_add(Duration::from_secs(3));
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Environment variable that holds the job's idempotency key. The key stays the same across retries.
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
 /// Environment variable with the path of the agent's state file.
@@ -23,21 +36,30 @@ const STATE_VARIABLE: &str = "MESH30K_WORK_STATE";
 
 pub(super) struct Program {
     pub(super) path: String,
-    pub(super) arguments: Vec<String>,
+    arguments: Vec<String>,
+    /// The words that precede the program on the command line.
+    wrapper: &'static [&'static str],
 }
 
 /// The result of a program run that was not cancelled.
 struct Run {
     status: ExitStatus,
-    printed: Vec<u8>,
+    printed: Printed,
     state: StateFile,
+}
+
+#[derive(Default)]
+struct Printed {
+    stdout: Vec<u8>,
+    /// The last [`STDERR_BYTES_MAX`] bytes.
+    stderr: Vec<u8>,
 }
 
 /// A notification that the process exited or that an output pipe closed. Each occurs once per run, in any order.
 enum Ended {
     Process,
     Stdout(io::Result<Vec<u8>>),
-    Stderr,
+    Stderr(Vec<u8>),
 }
 
 const ENDS: usize = 3;
@@ -50,29 +72,58 @@ impl Backend for Program {
             attempt.log(format!("the program was terminated by {}; restarting it\n", run.status).as_bytes());
             run = self.run(offer, attempt)?;
         }
-        let Run { status, printed, state } = run;
-        let output = match (status.code(), String::from_utf8(printed)) {
-            (None, _) => Err(retryable_failure(format!("the program was terminated by {status}"))),
-            (Some(0), Ok(output)) if output.is_empty() => Err(permanent_failure("the program printed nothing")),
-            (Some(0), output) => output.map_err(|_| permanent_failure("the program's output is not valid UTF-8")),
-            (Some(code), _) => Err(permanent_failure(format!("the program exited with code {code}"))),
-        }?;
+        let Run { status, printed: Printed { stdout, stderr }, state } = run;
+        let code = status.code().and_then(|code| u8::try_from(code).ok());
+        let code = code.ok_or_else(|| retryable_failure(format!("the program was terminated by {status}")))?;
+        if let exit_code @ Some(_) = NonZeroU8::new(code) {
+            return Err(FailRequest { exit_code, ..permanent_failure(String::from_utf8_lossy(&stderr)) });
+        }
+        let output = if offer.kind == OfferKind::Event { event_answer(&stdout)? } else { stdout };
         let unfit = |_| {
             retryable_failure(format!("the program's state file must be UTF-8 text of at most {STATE_BYTES_MAX} bytes"))
         };
         *attempt.state() = state.read().map_err(unfit)?;
-        Ok(DoneRequest { output: output.trim_end_matches('\n').to_owned(), usage: None })
+        Ok(DoneRequest { output, usage: None })
+    }
+}
+
+/// Returns a program's stdout as the answer to an event: non-empty text without trailing newlines.
+fn event_answer(stdout: &[u8]) -> Result<Vec<u8>, FailRequest> {
+    match std::str::from_utf8(stdout) {
+        Ok("") => Err(permanent_failure("the program printed nothing")),
+        Ok(text) => Ok(text.trim_end_matches('\n').into()),
+        Err(_) => Err(permanent_failure("the answer to an event must be UTF-8 text")),
     }
 }
 
 impl Program {
-    /// Builds the command that starts the program.
-    ///
-    /// The program gets its own process group, so that its child processes can be killed with it. The program is also
-    /// killed when the spawning thread exits for any reason.
+    /// Checks that `path` is an executable file, or the name of one in `PATH`.
+    pub(super) fn find(path: &str, arguments: &[String]) -> Result<Self> {
+        let is_executable = |file: &Path| file.is_file() && access(file, Access::EXEC_OK).is_ok();
+        let folders = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+        let is_found = if path.contains('/') {
+            is_executable(Path::new(path))
+        } else {
+            env::split_paths(&folders).any(|folder| is_executable(&folder.join(path)))
+        };
+        if !is_found {
+            return Err(
+                UsageError(format!("cannot start {path}: it is not an executable file or a command in PATH")).into()
+            );
+        }
+        Ok(Self { path: path.to_owned(), arguments: arguments.to_vec(), wrapper: &REAPER })
+    }
+
+    /// Builds the command that starts the program under a reaper, in a new process group. The program does not inherit
+    /// the passphrase or any variable that contains an API token. It is stopped if the spawning thread exits.
     pub(super) fn command(&self) -> Command {
-        let mut command = Command::new(&self.path);
-        command.args(&self.arguments).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
+        let own = std::iter::once(&self.path).chain(&self.arguments).map(String::as_str);
+        let mut words = self.wrapper.iter().copied().chain(own);
+        let mut command = Command::new(words.next().unwrap_or_default());
+        command.args(words).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
+        for (name, _) in env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy())) {
+            command.env_remove(name);
+        }
         die_with_parent(&mut command);
         command
     }
@@ -89,15 +140,14 @@ impl Program {
             command.spawn().map_err(|error| retryable_failure(format!("cannot start the program: {error}")))?;
         let ends = watch(&mut child, offer.input.clone(), attempt.clone());
         let printed = collect(&mut child, &ends, attempt);
-        kill(&mut child);
         let status =
-            child.wait().map_err(|error| retryable_failure(format!("cannot wait for the program: {error}")))?;
+            stop(&mut child).map_err(|error| retryable_failure(format!("cannot wait for the program: {error}")))?;
         Ok(Run { status, printed: printed?, state })
     }
 }
 
 /// Spawns one thread per pipe. A single thread could deadlock by waiting on one pipe while the program fills another.
-fn watch(child: &mut Child, input: String, attempt: Attempt) -> Receiver<Ended> {
+fn watch(child: &mut Child, input: Vec<u8>, attempt: Attempt) -> Receiver<Ended> {
     let (sender, ends) = sync_channel(ENDS);
     let (Some(mut stdin), Some(stdout), Some(mut stderr)) =
         (child.stdin.take(), child.stdout.take(), child.stderr.take())
@@ -105,18 +155,19 @@ fn watch(child: &mut Child, input: String, attempt: Attempt) -> Receiver<Ended> 
         return ends;
     };
     let (pid, tell_stdout, tell_stderr) = (Pid::from_child(child), sender.clone(), sender.clone());
-    thread::spawn(move || stdin.write_all(input.as_bytes()));
+    thread::spawn(move || stdin.write_all(&input));
     thread::spawn(move || {
         let mut bytes = Vec::new();
         let read = stdout.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
         tell_stdout.send(Ended::Stdout(read.map(|_| bytes)))
     });
     thread::spawn(move || {
-        let mut bytes = [0; 4_096];
+        let (mut bytes, mut tail) = ([0; 4_096], Vec::new());
         while let Ok(count @ 1..) = stderr.read(&mut bytes) {
             attempt.log(&bytes[..count]);
+            keep_tail(&mut tail, &bytes[..count], STDERR_BYTES_MAX);
         }
-        tell_stderr.send(Ended::Stderr)
+        tell_stderr.send(Ended::Stderr(tail))
     });
     thread::spawn(move || {
         // Do not reap the child yet, so that its process group ID cannot be reused.
@@ -126,43 +177,96 @@ fn watch(child: &mut Child, input: String, attempt: Attempt) -> Receiver<Ended> 
     ends
 }
 
-fn collect(child: &mut Child, ends: &Receiver<Ended>, attempt: &Attempt) -> Result<Vec<u8>, FailRequest> {
-    let mut printed = Vec::new();
+fn collect(child: &mut Child, ends: &Receiver<Ended>, attempt: &Attempt) -> Result<Printed, FailRequest> {
+    let mut printed = Printed::default();
     for _ in 0..ENDS {
         match attempt.wait(ends)? {
-            Ended::Process => kill(child),
+            Ended::Process => kill_group(child),
             Ended::Stdout(read) => {
-                printed =
+                printed.stdout =
                     read.map_err(|error| retryable_failure(format!("cannot read the program's output: {error}")))?
             }
-            Ended::Stderr => {}
+            Ended::Stderr(tail) => printed.stderr = tail,
         }
-        if printed.len() > OUTPUT_BYTES_MAX {
+        if printed.stdout.len() > OUTPUT_BYTES_MAX {
             return Err(permanent_failure(format!("the program printed more than {OUTPUT_BYTES_MAX} bytes")));
         }
     }
     Ok(printed)
 }
 
-pub(super) fn kill(child: &mut Child) {
+/// Stops a program and its descendants if they still run, and returns the program's exit status.
+pub(super) fn stop(child: &mut Child) -> io::Result<ExitStatus> {
+    // The reaper passes SIGTERM on, and sends SIGKILL after the grace period.
+    let _ = kill_process(Pid::from_child(child), Signal::TERM);
+    let mut left = STOP_MAX;
+    while !has_exited(child) && !left.is_zero() {
+        thread::sleep(STOP_POLL_INTERVAL);
+        left = left.saturating_sub(STOP_POLL_INTERVAL);
+    }
+    kill_group(child);
+    child.wait()
+}
+
+/// Returns whether the child has exited. Does not reap it, so that its process group ID cannot be reused.
+pub(super) fn has_exited(child: &Child) -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+    !matches!(waitid(WaitId::Pid(Pid::from_child(child)), options), Ok(None))
+}
+
+/// Kills the child's process group. Something is left in it only if the reaper was killed or suspended.
+fn kill_group(child: &mut Child) {
     // Both calls fail only if the process has already exited.
     let _ = (kill_process_group(Pid::from_child(child), Signal::KILL), child.kill());
 }
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_ledger::types::{Hash, SpanMs};
+
     use super::super::attempt::ask;
     use super::*;
 
+    /// The test binary has no reaper command, so the whole-system tests cover the reaper.
     fn shell(script: &str) -> Program {
-        Program { path: "sh".to_owned(), arguments: vec!["-c".to_owned(), script.to_owned()] }
+        Program { wrapper: &[], ..Program::find("sh", &["-c".to_owned(), script.to_owned()]).unwrap() }
+    }
+
+    fn answer(kind: OfferKind, script: &str) -> Answer {
+        shell(script).answer(&Offer::new(kind, Hash::ZERO, Vec::new()), &Attempt::begin(SpanMs(60_000)))
+    }
+
+    #[test]
+    fn tasks_return_bytes_and_events_return_text() {
+        let output = |kind, script: &str| answer(kind, script).ok().map(|done| done.output);
+        for (script, of_task, of_event) in [
+            ("printf 'a\\n\\n'", b"a\n\n".to_vec(), Some(b"a".to_vec())),
+            ("printf '\\303'", vec![0o303], None),
+            ("true", Vec::new(), None),
+        ] {
+            assert_eq!([OfferKind::Task, OfferKind::Event].map(|kind| output(kind, script)), [Some(of_task), of_event]);
+        }
+    }
+
+    #[test]
+    fn non_zero_exit_returns_code_and_end_of_stderr() {
+        let failed = answer(OfferKind::Task, "seq 9999 >&2; echo a; exit 3").unwrap_err();
+        assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(3), false));
+        assert!(failed.reason.len() == STDERR_BYTES_MAX && failed.reason.ends_with("9998\n9999\n"), "{failed:?}");
+    }
+
+    #[test]
+    fn missing_program_is_refused() {
+        for path in ["no-such-command", "./no/such/file", "/"] {
+            assert!(Program::find(path, &[]).is_err(), "{path}");
+        }
     }
 
     #[test]
     fn successful_exit_returns_stdout() {
         let input = "x".repeat(300_000);
         assert_eq!(ask(&shell("cat"), &input, 60_000).as_ref(), Ok(&input));
-        for script in ["echo a", "printf a", "sleep 600 & echo a", "head -c 999999 /dev/zero >&2; echo a"] {
+        for script in ["printf a", "sleep 600 & printf a", "head -c 999999 /dev/zero >&2; printf a"] {
             assert_eq!(ask(&shell(script), &input, 60_000), Ok("a".to_owned()), "{script}");
         }
     }
@@ -177,11 +281,8 @@ mod tests {
     #[test]
     fn failures_report_reason_and_retryability() {
         for (script, limit_ms, words, retry) in [
-            ("yes; sleep 600", 60_000, "more than 524288 bytes", false),
-            ("true", 60_000, "printed nothing", false),
-            ("printf '\\303'", 60_000, "not valid UTF-8", false),
+            ("yes; sleep 600", 60_000, "more than 2097152 bytes", false),
             ("head -c 1048577 /dev/zero > $MESH30K_WORK_STATE; echo a", 60_000, "1048576 bytes", true),
-            ("echo a; exit 3", 60_000, "code 3", false),
             ("printf hal; kill -9 $$", 60_000, "signal", true),
             ("echo a; sleep 600", 200, "no answer within", true),
         ] {

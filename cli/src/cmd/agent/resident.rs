@@ -11,9 +11,8 @@ use mesh30k_api::work::{SuperviseAnswer, SuperviseRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::Backoff;
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
-use super::program::{Program, kill};
+use super::program::{Program, has_exited, stop};
 use crate::output::note;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,14 +37,13 @@ impl<'a> Resident<'a> {
         Self { program, client: ApiClient::with_timeout(api, ASK_TIMEOUT).with_token(token), token, slots, is_stopping }
     }
 
-    /// Supervises the program until the agent is detached. Kills the old process group before each restart.
+    /// Supervises the program until the agent is detached. Stops the old processes before each restart.
     pub(super) fn supervise(&self) -> Result<()> {
         let mut backoff = Backoff::default();
         loop {
             let mut child = self.start()?;
             let watched = self.watch(&child, &mut backoff);
-            kill(&mut child);
-            let status = child.wait().context("waiting for the program")?;
+            let status = stop(&mut child).context("waiting for the program")?;
             let ControlFlow::Continue(hung) = watched else { return Ok(()) };
             let reason = if hung { "it stopped polling for work".to_owned() } else { status.to_string() };
             let pause = backoff.after_crash(monotonic());
@@ -66,9 +64,7 @@ impl<'a> Resident<'a> {
     /// Waits until the program exits or the node requests a restart. Returns `Continue(true)` for a restart request,
     /// `Continue(false)` for an exit, and `Break` if supervision must stop.
     fn watch(&self, child: &Child, backoff: &mut Backoff) -> ControlFlow<(), bool> {
-        // Do not reap the child yet, so that its process group ID cannot be reused.
-        let ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-        while matches!(waitid(WaitId::Pid(Pid::from_child(child)), ended), Ok(None)) {
+        while !has_exited(child) {
             let answer = self.ask(None)?;
             if answer.restart {
                 return ControlFlow::Continue(true);

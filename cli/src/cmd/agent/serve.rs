@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::work::{Accepted, HeartbeatRequest, Job, StateRequest};
+use mesh30k_api::work::{Accepted, FailRequest, HeartbeatRequest, Job, StateRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
@@ -73,6 +73,7 @@ impl Server {
         });
         let took = millis(monotonic_us().saturating_sub(begun_us));
         let said = match (deliver(&self.client, job, &answer), answer) {
+            (_, Err(FailRequest { exit_code: Some(code), .. })) => format!("exited with code {code} after {took}"),
             (_, Err(failed)) => format!("failed after {took}: {}", failed.reason),
             (Ok(_), Ok(_)) => format!("done in {took}"),
             (Err(error), Ok(_)) => format!("done in {took}, but the node did not accept the result: {error}"),

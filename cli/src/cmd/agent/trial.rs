@@ -8,10 +8,7 @@ use anyhow::{Context as _, Result};
 use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
 use mesh30k_api::councils::CouncilRequest;
 use mesh30k_client::operations::{FindRequest, find};
-use mesh30k_client::tasks::{self, Module, TaskError, TaskOrder};
-use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, councils};
-use mesh30k_ledger::types::Uftns;
 use mesh30k_terminal::millis;
 
 use super::attach::say;
@@ -24,11 +21,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of characters shown of the trial's input and output.
 const SHOWN_CHARS_MAX: usize = 66;
 const FAILED: &str = "the trial failed (change its input with --trial TEXT, or skip it with --no-trial)";
-
-/// Returns the name of the funded demo key if the node belongs to a local testnet.
-pub(super) fn demo_key(session: &Session) -> Option<&'static str> {
-    (!session.testnet_nodes().is_empty()).then_some("alice")
-}
 
 /// Waits until the agent is listed in the registry, so that tasks can find it.
 pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
@@ -44,35 +36,18 @@ pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<()> {
     Ok(())
 }
 
-/// Runs one trial task. `key` pays for it, or else the demo account of a local testnet. If neither exists, the task is
-/// unpaid.
-pub(super) fn run(
-    session: &Session,
-    owner: &ApiClient,
-    row: &AttachedRow,
-    input: &str,
-    key: Option<&str>,
-) -> Result<()> {
+/// Runs one trial task, free of charge.
+pub(super) fn run(session: &Session, owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
     say(session, format!("  trial    {}", shown(input)));
-    let mut bought = None;
-    if let Some(key) = key.or_else(|| demo_key(session)) {
-        match paid(&session.wallet(key)?, row, input) {
-            // A failed payment is not the agent's fault, so fall back to an unpaid trial. Payment can fail when several
-            // agents attach at once and pay from the same account.
-            Err(TaskError::Wallet(error)) => note(format_args!("{key} could not pay for the trial: {error}")),
-            answer => bought = answer.context(FAILED)?.map(|answer| (answer, format!("paid by {key}"))),
-        }
-    }
-    let (answer, how) = match bought {
-        Some(bought) => bought,
-        None => {
-            let answer =
-                owner.post(&format!("/v1/agents/{}/trial", row.name), &TrialRequest { input: input.to_owned() });
-            (answer.context(FAILED)?, "not charged".to_owned())
-        }
+    let request = TrialRequest { input: input.as_bytes().to_vec() };
+    let answer: TrialAnswer = owner.post(&format!("/v1/agents/{}/trial", row.name), &request).context(FAILED)?;
+    let output = match std::str::from_utf8(&answer.output) {
+        Ok("") => "(empty)".to_owned(),
+        Ok(text) => shown(text),
+        Err(_) => format!("({} bytes of binary data)", answer.output.len()),
     };
-    say(session, format!("  answer   {}", shown(&answer.output)));
-    say(session, format!("  price    {} for {}, {how}", answer.price_uftns, millis(answer.wall_us)));
+    say(session, format!("  answer   {output}"));
+    say(session, format!("  price    {} for {}, not charged", answer.price_uftns, millis(answer.wall_us)));
     Ok(())
 }
 
@@ -93,17 +68,6 @@ fn event(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<String> {
         millis(ready_us.unsigned_abs()),
         millis(revealed_us.unsigned_abs())
     ))
-}
-
-fn paid(wallet: &Wallet, row: &AttachedRow, input: &str) -> Result<Option<TrialAnswer>, TaskError> {
-    let order = TaskOrder::new(Module::Skill { skill: row.skill, name: Some(row.name) }, vec![input.into()]);
-    let order =
-        TaskOrder { agent: Some(row.agent), amount_per_part: order.amount_per_part.max(row.price_uftns), ..order };
-    Ok(tasks::run(wallet, &order, &|_| ())?.parts.pop().map(|part| TrialAnswer {
-        output: String::from_utf8_lossy(&part.output).into_owned(),
-        wall_us: part.wall_us,
-        price_uftns: Uftns(part.price_uftns),
-    }))
 }
 
 fn shown(text: &str) -> String {

@@ -58,7 +58,7 @@ fn sign(
 /// nonce prevents replay attacks.
 pub(crate) fn draft(wallet: &Wallet, op: Operation, valid_until: TimeMs) -> Result<SignedTransaction> {
     let valid_until = if let Operation::Freeze(freeze) = &op { valid_until.min(freeze.until) } else { valid_until };
-    let nonce = wallet.row()?.next_nonce;
+    let nonce = wallet.row()?.pending_nonce;
     Ok(Transaction::new(wallet.context(), wallet.account(), nonce, valid_until, FEE_LIMIT_DEFAULT, op)
         .sign(&[wallet.key()]))
 }

@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use mesh30k_api::auctions::{AuctionAnswer, AuctionRow, BidRow};
 use mesh30k_client::ClientError;
-use mesh30k_client::tasks::advised_reserve;
+use mesh30k_client::tasks::{advised_reserve, random_id};
 use mesh30k_client::wallet::{Wallet, WalletError};
 use mesh30k_ledger::features::auction::AuctionRecord;
 use mesh30k_ledger::features::escrow::EscrowStatus;
@@ -16,7 +16,7 @@ use mesh30k_ledger::types::{AccountId, CarbonMass, Hash, TimeMs, Uftns};
 
 use super::{HOURS_MAX, all_pages};
 use crate::bids::{BidStore, StoredBid};
-use crate::cmd::task;
+use crate::cmd::task::source::Source;
 use crate::exit::UsageError;
 use crate::output::{from_now, json, line, or_dash, percent, table};
 use crate::session::{FINAL_TIMEOUT, Names, Session};
@@ -32,7 +32,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) enum Auction {
     /// Open an auction for a single-part task and lock the maximum price in escrow.
     #[command(
-        after_help = "Example: mesh30k market auction open hello --max-price 2 --bid-seconds 600 --open-seconds 600 \
+        after_help = "Example: mesh30k market auction open sqlite.wasm --max-price 2 --bid-seconds 600 --open-seconds 600 \
                             --key alice"
     )]
     Open(OpenArgs),
@@ -82,8 +82,8 @@ pub(crate) enum Auction {
 /// Arguments of `market auction open`.
 #[derive(Args)]
 pub(crate) struct OpenArgs {
-    #[command(flatten)]
-    what: task::TaskInput,
+    /// The program to run: a .wasm file, URL#HASH or a module's hash.
+    program: String,
     /// Maximum price for the task, in FTNS; higher bids are rejected.
     #[arg(long)]
     max_price: Uftns,
@@ -135,13 +135,13 @@ impl Auction {
 }
 
 fn open(session: &Session, args: &OpenArgs) -> Result<()> {
-    let order = task::read_order(session, &args.what, 1)?;
-    if order.module.skill().is_some() {
-        return Err(
-            UsageError("auctions are for modules; ask attached agents with `mesh30k task run`".to_owned()).into()
-        );
+    let source = Source::parse(session, &args.program)?;
+    if matches!(source, Source::Agent(_)) {
+        let text =
+            format!("`{}` is not a WebAssembly module; call attached agents with `mesh30k task run`", args.program);
+        return Err(UsageError(text).into());
     }
-    let (client, module) = (session.client()?, order.module.hash()?);
+    let (client, (module, _)) = (session.client()?, source.escrow_terms(session)?);
     let reserve = match args.reserve {
         Some(reserve) => reserve,
         None => advised_reserve(&client, &session.account(&args.key)?, args.max_price, &module)?,
@@ -151,7 +151,7 @@ fn open(session: &Session, args: &OpenArgs) -> Result<()> {
     let commit_until = now.plus_ms(args.bid_seconds.saturating_add(BLOCK_SECONDS).saturating_mul(1_000));
     let reveal_until = commit_until.plus_ms(args.open_seconds.saturating_mul(1_000));
     let op = OpenAuction {
-        task: order.task()?,
+        task: random_id(),
         module,
         max_price: args.max_price,
         reserve,
@@ -281,7 +281,7 @@ fn outcome_lines(answer: &AuctionAnswer, names: &Names) -> Vec<String> {
                 record.won.map_or_else(String::new, |bid| format!(", expecting {}", units::carbon(bid.carbon_ug)));
             let won = format!("won by {} for at most {}{expected}", names.of(&winner), escrow.amount_per_part);
             let next = if escrow.status == EscrowStatus::Open {
-                format!("  the opener has it done: mesh30k task work {auction} MODULE --key KEY")
+                format!("  the opener can now run: mesh30k task run PROGRAM --escrow {auction} --key KEY")
             } else {
                 format!("  escrow of the same name: {} of 1 parts paid", escrow.released_parts)
             };

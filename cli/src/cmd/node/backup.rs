@@ -28,8 +28,8 @@ use crate::session::Session;
 const HEAD: &[u8] = b"mesh30k backup 1\n";
 const BYTES_MAX: usize = 1 << 30;
 /// Files that are backed up if present. Spending tokens are left out, because a restore would undo revocations and
-/// reset their spending counters.
-const OPTIONAL: [&str; 4] = [NETWORK_FILE, "attached/agents.json", "evidence.json", "halted.json"];
+/// reset their spending counters. Blobs are too large, but their pins let a restored node fetch them from their replicas.
+const OPTIONAL: [&str; 5] = [NETWORK_FILE, "attached/agents.json", "blobs/pins.json", "evidence.json", "halted.json"];
 
 type Files = BTreeMap<String, Vec<u8>>;
 

@@ -4,9 +4,10 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::features::topology::{AgentRecord, NodeRecord, index};
+use crate::features::topology::{AgentRecord, NodeRecord, RetiredHostKeys, index};
 use crate::key_policy::{KeyPolicy, MAX_KEYS};
 use crate::keys::PublicKey;
+use crate::parameters::Parameter;
 use crate::rejection::{Done, Field, Owned, Rejection, within};
 use crate::types::{AccountId, AgentId, NodeId};
 use crate::working::{Call, ExecError, WorkingState};
@@ -17,7 +18,8 @@ use crate::working::{Call, ExecError, WorkingState};
 pub enum RotateKey {
     /// The account's new key policy. The account id does not change.
     Account(KeyPolicy),
-    /// A new host key for the account's node. It signs heartbeat batches and receipts.
+    /// A new host key for the account's node. It signs heartbeat batches and receipts. False receipts signed by the
+    /// old key remain slashable for the unbonding period.
     Host(PublicKey),
     /// A new receipt-signing key for an agent on the account's node.
     Agent {
@@ -140,6 +142,9 @@ fn rotate_host(working: &mut WorkingState<'_>, call: &Call<'_>, key: PublicKey) 
     if node.host_key == key {
         return Err(in_force());
     }
+    let mut retired: RetiredHostKeys = working.read(&RetiredHostKeys::key(id))?.unwrap_or_default();
+    retired.retire(node.host_key, working.now, working.parameter(Parameter::UnbondingMs))?;
+    working.write(RetiredHostKeys::key(id), &retired);
     node.host_key = key;
     working.write(NodeRecord::key(id), &node);
     Ok(HostKeyRotated { node: id, key })

@@ -214,8 +214,6 @@ impl OpenBid {
             return Err(Rejection::DeadlinePassed { deadline: ends, time }.into());
         }
         within(Field::Price, self.price.0, 1, record.max_price.0)?;
-        // What it expects to emit could not be paid for.
-        record.terms.must_cover(self.price, record.reserve, self.carbon_ug)?;
         let unknown = Rejection::Unknown(Missing::Bid(call.account));
         let bid = record.bids.get_mut(&call.account).ok_or(unknown)?;
         if bid.opened.is_some() {
@@ -286,6 +284,8 @@ pub(crate) fn close(working: &mut WorkingState<'_>, id: &Hash, events: &mut Vec<
 fn order(working: &mut WorkingState<'_>, id: &EscrowId, record: &AuctionRecord, price: Uftns, locked: Uftns) {
     let escrow = Escrow {
         opener: record.opener,
+        manager: record.opener,
+        mandate: None,
         task: record.task,
         module: record.module,
         capability: Capabilities::COMPUTE,

@@ -1,15 +1,11 @@
-//! Opening and refunding escrows.
+//! Opening escrows.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::reserve::check_reserve;
-use super::{Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS, claim};
-use crate::features::auction::calibration;
-use crate::features::market::order::order_closed;
-use crate::features::quota;
-use crate::outcome::DueEvent;
+use super::{Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS, Mandate, mandate_record};
 use crate::records::Due;
 use crate::rejection::{Field, Rejection, within};
 use crate::types::{Capabilities, EscrowId, Hash, TimeMs, Uftns};
@@ -23,17 +19,19 @@ pub struct EscrowOpen {
     pub task: Hash,
     /// Hash of the WebAssembly module to run.
     pub module: Hash,
-    /// The agent capability required by the task. Exactly one must be set. It determines the unit price.
+    /// The agent capability required by the task. Exactly one must be set.
     pub capability: Capabilities,
     /// Number of parts. Each part is executed and paid separately.
     pub parts: u32,
     /// Maximum payment to a worker for one part.
     pub amount_per_part: Uftns,
     /// Reserve for one part's carbon charge, premium and royalty. Rejected if below the expected charges
-    /// ([`crate::query::needed_reserve`]). A part whose carbon charge exceeds the reserve is not paid.
+    /// ([`crate::query::needed_reserve`]). The charges never exceed the reserve.
     pub reserve_per_part: Uftns,
     /// Block time at which unreleased funds are automatically refunded to the opener.
     pub release_deadline: TimeMs,
+    /// If set, the mandate's payer funds the escrow and is its opener. The sender is the manager in either case.
+    pub mandate: Option<Mandate>,
 }
 
 /// An escrow was opened.
@@ -78,13 +76,16 @@ impl EscrowOpen {
             return Err(Rejection::DeadlineTooFar { deadline, latest }.into());
         }
         let locked = self.total().ok_or(Rejection::AmountOverflow)?;
-        let terms = check_reserve(working, &call.account, self.amount_per_part, self.reserve_per_part, &self.module)?;
-        working.debit(&call.account, locked)?;
-        let totals = &mut working.globals_mut().totals;
-        totals.escrows = totals.escrows.checked_add(locked).ok_or(Rejection::AmountOverflow)?;
+        let opener = self.mandate.as_ref().map_or(call.account, |mandate| mandate.terms.payer);
+        let draw = |mandate| mandate_record::draw(working, mandate, &call.account, &self.task, locked);
+        let mandate = self.mandate.as_ref().map(draw).transpose()?;
+        let terms = check_reserve(working, &opener, self.amount_per_part, self.reserve_per_part, &self.module)?;
+        working.lock(&opener, locked)?;
         let bytes = usize::try_from(self.parts.div_ceil(8)).unwrap_or(0);
         let escrow = Escrow {
-            opener: call.account,
+            opener,
+            manager: call.account,
+            mandate,
             task: self.task,
             module: self.module,
             capability: self.capability,
@@ -103,45 +104,4 @@ impl EscrowOpen {
         working.schedule(deadline, &Due::EscrowDeadline(call.id));
         Ok(EscrowOpened { escrow: call.id, locked })
     }
-}
-
-/// Refunds an escrow's remaining funds at its deadline. Time spent in a global freeze extends the deadline.
-pub(crate) fn refund(
-    working: &mut WorkingState<'_>,
-    id: &EscrowId,
-    events: &mut Vec<DueEvent>,
-) -> Result<(), ExecError> {
-    let key = Escrow::key(id);
-    let mut escrow: Escrow = working.must_read(&key)?;
-    if escrow.status != EscrowStatus::Open {
-        return Ok(());
-    }
-    let globals = working.globals();
-    let deadline = escrow.effective_deadline(globals.frozen_ms_at(working.now));
-    if deadline > working.now {
-        working.schedule(deadline, &Due::EscrowDeadline(*id));
-        return Ok(());
-    }
-    if globals.frozen_since.is_some() {
-        // The deadline is paused during a global freeze. Check again in a second.
-        working.schedule(working.now.plus_ms(1_000), &Due::EscrowDeadline(*id));
-        return Ok(());
-    }
-    // Settle pending worker claims first.
-    claim::end_all(working, id, events)?;
-    escrow = working.must_read(&key)?;
-    if escrow.status != EscrowStatus::Open {
-        return Ok(());
-    }
-    calibration::unserved(working, id)?;
-    let amount = std::mem::take(&mut escrow.locked);
-    let totals = &mut working.globals_mut().totals;
-    totals.escrows = totals.escrows.checked_sub(amount).ok_or(Rejection::AmountOverflow)?;
-    working.credit(&escrow.opener, amount)?;
-    escrow.status = EscrowStatus::Refunded;
-    working.write(key, &escrow);
-    quota::release(working, id, &escrow)?;
-    order_closed(working, id)?;
-    events.push(DueEvent::EscrowRefunded { escrow: *id, opener: escrow.opener, amount });
-    Ok(())
 }

@@ -5,7 +5,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::features::pricing::ChargeTerms;
-use crate::rejection::Rejection;
 use crate::state::keyspace;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
@@ -18,8 +17,12 @@ pub const MAX_ESCROW_MS: u64 = 365 * 24 * 3_600 * 1_000;
 /// Funds locked for a task.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Escrow {
-    /// The account that funds the escrow and accepts results.
+    /// The account that funds the escrow and receives its refunds. Its region and quota apply to the price.
     pub opener: AccountId,
+    /// The account that may release parts, cancel the escrow and declare its purpose, as the opener may.
+    pub manager: AccountId,
+    /// Id of the mandate that funded the escrow, if any. Cleared when the escrow closes.
+    pub mandate: Option<Hash>,
     pub task: Hash,
     pub module: Hash,
     /// The agent capability required by the task.
@@ -61,7 +64,7 @@ pub enum EscrowStatus {
     Open,
     /// Every part was released.
     Settled,
-    /// The deadline passed and the remaining funds were refunded.
+    /// The escrow was cancelled or its deadline passed, and the remaining funds were refunded.
     Refunded,
 }
 
@@ -71,22 +74,6 @@ impl Escrow {
     pub fn is_released(&self, part: u32) -> bool {
         let byte = usize::try_from(part >> 3).ok().and_then(|at| self.released.get(at));
         byte.is_some_and(|byte| byte & (1 << (part & 7)) != 0)
-    }
-
-    /// Returns the minimum stake for claiming a part: the part's price divided by the audit rate. Only a sample of
-    /// parts is audited, so the stake must also cover undetected false claims.
-    #[must_use]
-    pub fn claim_bond(&self, audit_ppm: u64) -> Uftns {
-        let needed = u128::from(self.amount_per_part.0).saturating_mul(1_000_000).div_ceil(audit_ppm.max(1).into());
-        Uftns(u64::try_from(needed).unwrap_or(u64::MAX))
-    }
-
-    /// Checks that the reserve covers the charges for a part with this footprint.
-    ///
-    /// # Errors
-    /// Returns [`Rejection::ReserveShort`] with the required reserve.
-    pub fn must_cover(&self, carbon_ug: u64) -> Result<(), Rejection> {
-        self.terms.must_cover(self.amount_per_part, self.reserve_per_part, carbon_ug)
     }
 
     pub(crate) fn mark_released(&mut self, part: u32) {

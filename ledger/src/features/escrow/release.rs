@@ -4,7 +4,8 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::own::own_escrow;
+use super::close::{close, credit_opener};
+use super::own::managed_open_escrow;
 use super::{Escrow, EscrowStatus, TaskReceipt, TaskReport, carbon_ug, task_units};
 use crate::features::auction::calibration;
 use crate::features::auction::operations::check_winner;
@@ -13,10 +14,9 @@ use crate::features::carbon::retirement::withhold;
 use crate::features::content::royalty::{royalty_ppm, worked};
 use crate::features::emission::count_work;
 use crate::features::freeze::FreezeRecord;
-use crate::features::market::order::{check_seller, fee, order_closed, order_of, part_paid};
-use crate::features::pricing::capability::capability_now;
-use crate::features::pricing::unit_price::voted_price;
-use crate::features::pricing::{CapabilityRecord, Price, PriceInput, VolumeRecord, price, unit_price};
+use crate::features::market::order::{check_seller, fee, part_paid};
+use crate::features::market::order_of;
+use crate::features::pricing::{AllowanceRecord, Price, PriceInput, price, quota_capped};
 use crate::features::topology::{AgentRecord, NodeRecord};
 use crate::features::{quota, reputation};
 use crate::parameters::Parameter;
@@ -24,8 +24,8 @@ use crate::rejection::Rejection;
 use crate::types::{AccountId, Capabilities, ClusterId, EscrowId, Scope, Uftns, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Accepts one part of a task. The sender must be the escrow's opener. Pays the worker and the carbon charge, and
-/// refunds the rest of the part's funds.
+/// Accepts one part of a task. The sender must be the escrow's opener or manager. Pays the receipt's price and
+/// the charges, and refunds the rest of the part's funds.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowRelease {
     pub escrow: EscrowId,
@@ -65,8 +65,8 @@ pub struct PartReleased {
 impl EscrowRelease {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PartReleased, ExecError> {
         let report = &self.receipt.report;
-        let escrow = own_escrow(working, call, &self.escrow)?;
-        check_part(working, &escrow, self.escrow, report)?;
+        let escrow = managed_open_escrow(working, call, &self.escrow)?;
+        check_part(working, &escrow, report)?;
         let worker = check_receipt(working, &self.escrow, escrow.capability, &self.receipt)?.account;
         let (price, returned) = settle_part(working, &self.escrow, escrow, report, &worker)?;
         Ok(PartReleased { escrow: self.escrow, part: report.part, worker, price, returned })
@@ -74,7 +74,7 @@ impl EscrowRelease {
 }
 
 /// Distributes one part's funds to the worker, the pools and the opener.
-pub(crate) fn settle_part(
+fn settle_part(
     working: &mut WorkingState<'_>,
     id: &EscrowId,
     mut escrow: Escrow,
@@ -82,14 +82,9 @@ pub(crate) fn settle_part(
     worker: &AccountId,
 ) -> Result<(Price, Uftns), ExecError> {
     let order = order_of(working, id)?;
-    let units = task_units(report.fuel);
-    let unit_price = use_capability(working, &escrow, report)?;
-    let work = match order {
-        // A market order costs the listed price regardless of fuel, and uses no quota.
-        Some(_) => Work { units: escrow.amount_per_part.0, unit_price: UFTNS, covered_units: 0 },
-        None => Work { units, unit_price, covered_units: quota::cover(working, id, &escrow, units)? },
-    };
-    let mut price = price_of(working, &escrow, report, &work)?;
+    // A market order costs the listed price and uses no quota.
+    let base = if order.is_some() { escrow.amount_per_part } else { base_price(working, id, &escrow, report)? };
+    let mut price = price_of(working, &escrow, report, base)?;
     count_discount(working, &escrow.opener, price.discount)?;
     price.fee = order.map_or(Uftns::ZERO, |order| fee(&order, price.base));
     let limit = escrow.amount_per_part.checked_add(escrow.reserve_per_part).ok_or(Rejection::AmountOverflow)?;
@@ -99,28 +94,25 @@ pub(crate) fn settle_part(
     settle_pools(working, limit, &price)?;
     working.credit(worker, price.payout())?;
     count_work(working, worker, &price)?;
-    working.credit(&escrow.opener, returned)?;
+    credit_opener(working, &escrow, returned)?;
     worked(working, &report.module, &escrow.opener, price.royalty)?;
     working.adjust_reputation(worker, reputation::PAID, id)?;
     escrow.locked = escrow.locked.checked_sub(limit).ok_or(Rejection::AmountOverflow)?;
     escrow.mark_released(report.part);
-    if escrow.released_parts == escrow.parts {
-        escrow.status = EscrowStatus::Settled;
-    }
-    working.write(Escrow::key(id), &escrow);
     if let Some(order) = order {
         part_paid(working, id, order);
     }
-    if escrow.status == EscrowStatus::Settled {
-        quota::release(working, id, &escrow)?;
-        order_closed(working, id)?;
+    if escrow.released_parts == escrow.parts {
+        close(working, id, escrow, EscrowStatus::Settled)?;
         calibration::served(working, id, worker, report)?;
+    } else {
+        working.write(Escrow::key(id), &escrow);
     }
     Ok((price, returned))
 }
 
 /// Validates a receipt against the registered agent, its host and the host's region. Returns the host.
-pub(crate) fn check_receipt(
+fn check_receipt(
     working: &WorkingState<'_>,
     escrow: &EscrowId,
     capability: Capabilities,
@@ -162,15 +154,7 @@ pub(crate) fn check_receipt(
 }
 
 /// Checks that the escrow can still pay for the reported part.
-pub(crate) fn check_part(
-    working: &WorkingState<'_>,
-    escrow: &Escrow,
-    id: EscrowId,
-    report: &TaskReport,
-) -> Result<(), Rejection> {
-    if escrow.status != EscrowStatus::Open {
-        return Err(Rejection::EscrowClosed(id));
-    }
+fn check_part(working: &WorkingState<'_>, escrow: &Escrow, report: &TaskReport) -> Result<(), Rejection> {
     let deadline = escrow.effective_deadline(working.globals().frozen_ms_at(working.now));
     if deadline < working.now {
         return Err(Rejection::DeadlinePassed { deadline, time: working.now });
@@ -187,10 +171,10 @@ pub(crate) fn check_part(
     if escrow.is_released(report.part) {
         return Err(Rejection::PartReleased(report.part));
     }
-    if report.exit_code != 0 {
-        return Err(Rejection::TaskFailed(report.exit_code));
+    if report.price > escrow.amount_per_part {
+        return Err(Rejection::PriceAboveLimit { price: report.price, limit: escrow.amount_per_part });
     }
-    escrow.must_cover(report.carbon_ug)
+    Ok(())
 }
 
 /// Rejects the work if the agent, its cluster or its sector is frozen.
@@ -204,67 +188,50 @@ fn check_thawed(working: &WorkingState<'_>, agent: &AgentRecord) -> Result<(), E
     Ok(())
 }
 
-/// Returns the current unit price for the escrow's opener, and records the usage for future price adjustments.
-fn use_capability(working: &mut WorkingState<'_>, escrow: &Escrow, report: &TaskReport) -> Result<u64, ExecError> {
+/// Returns the receipt's price, capped for the units that the opener's quota covers. Consumes those units.
+fn base_price(
+    working: &mut WorkingState<'_>,
+    id: &EscrowId,
+    escrow: &Escrow,
+    report: &TaskReport,
+) -> Result<Uftns, ExecError> {
+    // The reference price is per unit of fuel, so it does not apply to unmetered work.
+    if report.fuel == 0 {
+        return Ok(report.price);
+    }
     let units = task_units(report.fuel);
-    let mut capability = capability_now(working, escrow.capability)?;
-    let key = VolumeRecord::key(&escrow.opener);
-    let mut volume = working.read::<VolumeRecord>(&key)?.unwrap_or_default().in_period(period_of(working.now));
-    let price = unit_price(capability.price, working.now, &volume, &working.chain.parameters);
-    capability.used = capability.used.saturating_add(units);
-    volume.units = volume.units.saturating_add(units);
-    working.write(CapabilityRecord::key(escrow.capability), &capability);
-    working.write(key, &volume);
-    Ok(price)
+    let covered_units = quota::cover(working, id, escrow, units)?;
+    Ok(quota_capped(report.price, units, covered_units, Uftns(working.parameter(Parameter::TaskUnitPrice))))
 }
 
-/// Returns the account's remaining allowance of regional discounts for this period. Without this cap, a requester could
-/// drain the access fund by paying itself for work.
-fn allowance(working: &WorkingState<'_>, id: &AccountId) -> Result<Uftns, ExecError> {
-    let volume: Option<VolumeRecord> = working.read(&VolumeRecord::key(id))?;
-    let taken = volume.unwrap_or_default().in_period(period_of(working.now)).discounted;
-    Ok(Uftns(working.parameter(Parameter::AccessAllowance).saturating_sub(taken.0)))
+/// Returns the regional discounts that the account has received in this period.
+fn discounted(working: &WorkingState<'_>, id: &AccountId) -> Result<Uftns, ExecError> {
+    let record: Option<AllowanceRecord> = working.read(&AllowanceRecord::key(id))?;
+    Ok(record.filter(|record| record.period == period_of(working.now)).map_or(Uftns::ZERO, |record| record.discounted))
 }
 
 fn count_discount(working: &mut WorkingState<'_>, id: &AccountId, discount: Uftns) -> Result<(), ExecError> {
     if discount.is_zero() {
         return Ok(());
     }
-    let key = VolumeRecord::key(id);
-    let volume: Option<VolumeRecord> = working.read(&key)?;
-    let mut volume = volume.unwrap_or_default().in_period(period_of(working.now));
-    volume.discounted = volume.discounted.checked_add(discount).ok_or(Rejection::AmountOverflow)?;
-    working.write(key, &volume);
+    let discounted = discounted(working, id)?.checked_add(discount).ok_or(Rejection::AmountOverflow)?;
+    working.write(AllowanceRecord::key(id), &AllowanceRecord { period: period_of(working.now), discounted });
     Ok(())
 }
 
-/// Inputs to a part's base price.
-struct Work {
-    units: u64,
-    /// In millionths of a uFTNS.
-    unit_price: u64,
-    covered_units: u64,
-}
-
-/// One uFTNS in price units (millionths of a uFTNS).
-const UFTNS: u64 = 1_000_000;
-
-fn price_of(working: &WorkingState<'_>, escrow: &Escrow, report: &TaskReport, work: &Work) -> Result<Price, ExecError> {
+fn price_of(working: &WorkingState<'_>, escrow: &Escrow, report: &TaskReport, base: Uftns) -> Result<Price, ExecError> {
     let totals = working.globals().totals;
-    let limit = escrow.amount_per_part.checked_add(escrow.reserve_per_part).ok_or(Rejection::AmountOverflow)?;
+    let allowance =
+        working.parameter(Parameter::AccessAllowance).saturating_sub(discounted(working, &escrow.opener)?.0);
     let input = PriceInput {
-        units: work.units,
-        unit_price: work.unit_price,
-        covered_units: work.covered_units,
-        covered_price: work.unit_price.min(voted_price(&working.chain.parameters)),
-        base_limit: escrow.amount_per_part,
-        limit,
+        base,
+        reserve: escrow.reserve_per_part,
         carbon_ug: report.carbon_ug,
         renewable_ppm: report.renewable_ppm,
         royalty_ppm: royalty_ppm(working, &report.module)?,
         terms: escrow.terms,
         access: working.has_access(&escrow.opener)?,
-        access_fund: totals.access_fund.min(allowance(working, &escrow.opener)?),
+        access_fund: totals.access_fund.min(Uftns(allowance)),
         carbon_pool: totals.carbon_pool,
     };
     Ok(price(&input, &working.chain.parameters))

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::encode;
 use crate::keys::{PublicKey, SecretKey, Signature, verify};
 use crate::signing::{ChainContext, Domain, signing_hash};
-use crate::types::{AgentId, Hash, NodeId};
+use crate::types::{AgentId, Hash, NodeId, Uftns};
 
 /// Metered fuel in one unit of work.
 pub const FUEL_PER_UNIT: u64 = 1_000_000;
@@ -46,14 +46,16 @@ pub struct TaskReport {
     pub part: u32,
     /// Hash of the module that ran.
     pub module: Hash,
-    /// Hash of the part's input.
+    /// Hash of the part's job, which covers all of its inputs.
     pub input: Hash,
     /// Hash of the part's output.
     pub output: Hash,
-    /// Exit code. The part is paid only if it is 0 (success).
+    /// Exit code. A part that failed is paid like any other.
     pub exit_code: i32,
     /// Metered fuel.
     pub fuel: u64,
+    /// The base price that the host asks. Must not exceed the escrow's `amount_per_part`.
+    pub price: Uftns,
     /// Wall time in microseconds.
     pub wall_us: u64,
     /// Peak memory of the sandbox in bytes.

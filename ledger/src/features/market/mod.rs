@@ -7,3 +7,4 @@ mod order_record;
 
 pub use listing_record::{EnergySource, ListingKind, ListingRecord, ListingTerms, ListingWordError, Safety};
 pub use order_record::OrderRecord;
+pub(crate) use order_record::{order_closed, order_of};

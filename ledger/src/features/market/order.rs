@@ -1,22 +1,21 @@
 //! Fixed-price orders, each paid through an escrow with the same id. Work is paid per part against receipts, like any
-//! task, but only to the seller and at the listed price. Content is paid when the buyer accepts it, or through an
-//! undisputed claim.
+//! task, but only to the seller and at the listed price. Content is paid when the buyer accepts it.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::listing::listing;
-use super::{ListingKind, ListingRecord, OrderRecord, Safety};
+use super::{ListingKind, ListingRecord, OrderRecord, Safety, order_of};
 use crate::features::content::ImpactKind;
 use crate::features::content::operations::{Earned, count_use, pay_royalties};
-use crate::features::escrow::claim::{PartClaimed, file_claim};
-use crate::features::escrow::own::own_open_escrow;
+use crate::features::escrow::close::close;
+use crate::features::escrow::own::managed_open_escrow;
 use crate::features::escrow::reserve::check_reserve;
-use crate::features::escrow::{Claimed, Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS};
-use crate::features::pricing::{ChargeTerms, Price};
+use crate::features::escrow::{Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS};
+use crate::features::pricing::ChargeTerms;
+use crate::features::reputation;
 use crate::features::topology::NodeRecord;
-use crate::features::{quota, reputation};
 use crate::parameters::Parameter;
 use crate::records::Due;
 use crate::rejection::{Done, Field, Limit, Mismatch, Missing, Owned, Rejection, SelfAction, within};
@@ -49,12 +48,6 @@ pub struct OrderedWork {
     pub parts: u32,
     /// Reserve per part for the carbon charge, premium and royalties, as in any escrow.
     pub reserve_per_part: Uftns,
-}
-
-/// Claims payment for delivered content. The seller needs a bond, as for any claim.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
-pub struct ClaimDelivery {
-    pub order: EscrowId,
 }
 
 /// Confirms that the buyer received the content, and releases the payment.
@@ -224,6 +217,8 @@ impl PlaceOrder {
         let capability = record.terms.capability.filter(|_| record.kind.is_work()).unwrap_or_default();
         Escrow {
             opener: call.account,
+            manager: call.account,
+            mandate: None,
             task: self.work.map_or(record.terms.content, |work| work.task),
             module: self.work.map_or(self.listing, |work| work.module),
             capability,
@@ -239,11 +234,6 @@ impl PlaceOrder {
             status: EscrowStatus::Open,
         }
     }
-}
-
-/// The order behind an escrow, if there is one.
-pub(crate) fn order_of(working: &WorkingState<'_>, escrow: &EscrowId) -> Result<Option<OrderRecord>, ExecError> {
-    Ok(working.read(&OrderRecord::key(escrow))?)
 }
 
 fn order(working: &WorkingState<'_>, id: &EscrowId) -> Result<OrderRecord, ExecError> {
@@ -294,62 +284,26 @@ pub(crate) fn part_paid(working: &mut WorkingState<'_>, id: &EscrowId, mut order
     working.write(OrderRecord::key(id), &order);
 }
 
-/// The escrow of an order was closed: its listing may take another.
-pub(crate) fn order_closed(working: &mut WorkingState<'_>, id: &EscrowId) -> Result<(), ExecError> {
-    let Some(order) = order_of(working, id)? else { return Ok(()) };
-    let mut record: ListingRecord = working.must_read(&ListingRecord::key(&order.listing))?;
-    record.open_orders = record.open_orders.saturating_sub(1);
-    working.write(ListingRecord::key(&order.listing), &record);
-    Ok(())
-}
-
-impl ClaimDelivery {
-    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PartClaimed, ExecError> {
-        let order = content_order(working, &self.order)?;
-        if order.seller != call.account {
-            return Err(Rejection::NotOwner { what: Owned::Order, owner: order.seller }.into());
-        }
-        let escrow: Escrow = working.must_read(&Escrow::key(&self.order))?;
-        if escrow.status != EscrowStatus::Open {
-            return Err(Rejection::EscrowClosed(self.order).into());
-        }
-        let ends = file_claim(working, &self.order, &escrow, &call.account, Claimed::Delivery(order.content))?;
-        Ok(PartClaimed { escrow: self.order, part: 0, ends })
-    }
-}
-
 impl AcceptDelivery {
+    /// Pays the market fee to the treasury, and the rest to the owners of the content and of its parents.
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<DeliveryAccepted, ExecError> {
-        content_order(working, &self.order)?;
-        let escrow = own_open_escrow(working, call, &self.order)?;
-        let price = settle_delivery(working, &self.order, escrow)?;
-        Ok(DeliveryAccepted { order: self.order, price: price.base, fee: price.fee })
+        let id = &self.order;
+        let order = content_order(working, id)?;
+        let mut escrow = managed_open_escrow(working, call, id)?;
+        let price = std::mem::take(&mut escrow.locked);
+        working.uncount_locked(price)?;
+        let fee = fee(&order, price);
+        let totals = &mut working.globals_mut().totals;
+        totals.treasury = totals.treasury.checked_add(fee).ok_or(Rejection::AmountOverflow)?;
+        let record = count_use(working, &order.content, &order.buyer, ImpactKind::Download, true)?;
+        let earned = Earned::by_one(&record, Uftns(price.0.saturating_sub(fee.0)), &order.buyer);
+        pay_royalties(working, &order.content, &earned)?;
+        working.adjust_reputation(&order.seller, reputation::PAID, id)?;
+        escrow.mark_released(0);
+        part_paid(working, id, order);
+        close(working, id, escrow, EscrowStatus::Settled)?;
+        Ok(DeliveryAccepted { order: *id, price, fee })
     }
-}
-
-/// Pays content: the market's share to the treasury, the rest to its owners and up its provenance.
-pub(crate) fn settle_delivery(
-    working: &mut WorkingState<'_>,
-    id: &EscrowId,
-    mut escrow: Escrow,
-) -> Result<Price, ExecError> {
-    let order = content_order(working, id)?;
-    let amount = std::mem::take(&mut escrow.locked);
-    working.uncount_locked(amount)?;
-    let fee = fee(&order, amount);
-    let totals = &mut working.globals_mut().totals;
-    totals.treasury = totals.treasury.checked_add(fee).ok_or(Rejection::AmountOverflow)?;
-    let record = count_use(working, &order.content, &order.buyer, ImpactKind::Download, true)?;
-    let earned = Earned::by_one(&record, Uftns(amount.0.saturating_sub(fee.0)), &order.buyer);
-    pay_royalties(working, &order.content, &earned)?;
-    working.adjust_reputation(&order.seller, reputation::PAID, id)?;
-    escrow.mark_released(0);
-    escrow.status = EscrowStatus::Settled;
-    working.write(Escrow::key(id), &escrow);
-    quota::release(working, id, &escrow)?;
-    part_paid(working, id, order);
-    order_closed(working, id)?;
-    Ok(Price { base: amount, total: amount, fee, ..Price::default() })
 }
 
 impl RateOrder {

@@ -4,9 +4,10 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::ListingKind;
+use super::{ListingKind, ListingRecord};
 use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, Hash};
+use crate::working::{ExecError, WorkingState};
 
 /// An order, with the terms that applied when it was placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -36,4 +37,18 @@ impl OrderRecord {
     pub(crate) fn key(escrow: &EscrowId) -> Vec<u8> {
         key(Self::PREFIX, &[&escrow.0])
     }
+}
+
+/// Returns the order behind an escrow, if there is one.
+pub(crate) fn order_of(working: &WorkingState<'_>, escrow: &EscrowId) -> Result<Option<OrderRecord>, ExecError> {
+    Ok(working.read(&OrderRecord::key(escrow))?)
+}
+
+/// Frees an order's slot in its listing after the order's escrow has closed.
+pub(crate) fn order_closed(working: &mut WorkingState<'_>, id: &EscrowId) -> Result<(), ExecError> {
+    let Some(order) = order_of(working, id)? else { return Ok(()) };
+    let mut record: ListingRecord = working.must_read(&ListingRecord::key(&order.listing))?;
+    record.open_orders = record.open_orders.saturating_sub(1);
+    working.write(ListingRecord::key(&order.listing), &record);
+    Ok(())
 }

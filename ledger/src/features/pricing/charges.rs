@@ -1,4 +1,4 @@
-//! The reserve that an escrow holds on top of a part's price, so that all charges can be paid in full.
+//! The reserve that an escrow holds on top of a part's price to pay its charges.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -6,10 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::features::content::{ContentRecord, max_royalty_ppm};
 use crate::parameters::{Parameter, Parameters};
-use crate::rejection::Rejection;
 use crate::types::Uftns;
 
 const PPM: u128 = 1_000_000;
+
+/// Minimum reserve for a part's carbon charge, so that very cheap parts pay for their footprint too.
+pub const MIN_CARBON_RESERVE: Uftns = Uftns(5);
 
 /// The rates for a task's charges. They are fixed when the escrow opens; later votes do not affect them.
 #[derive(
@@ -31,7 +33,7 @@ pub struct Reserve {
     pub premium: Uftns,
     /// Reserve for the module's maximum royalty.
     pub royalty: Uftns,
-    /// Reserve for the carbon charge, based on the estimated footprint.
+    /// Reserve for the carbon charge: `carbon_reserve_ppm` of the price.
     pub carbon: Uftns,
 }
 
@@ -68,20 +70,9 @@ impl ChargeTerms {
     /// Returns the reserve needed for a part that costs at most `price`.
     #[must_use]
     pub fn reserve(&self, price: Uftns, parameters: &Parameters) -> Reserve {
-        // If the unit price is zero, the number of units cannot be derived from the price. Assume one unit.
-        let units = price.0.checked_div(parameters.get(Parameter::TaskUnitPrice)).unwrap_or(1).max(1);
-        let carbon_ug = units.saturating_mul(parameters.get(Parameter::CarbonReserveUg));
-        Reserve { premium: self.premium(price), royalty: self.royalty(price), carbon: self.carbon(carbon_ug) }
-    }
-
-    /// Checks that `reserved` covers the carbon charge plus the premium and royalty on the full `price`.
-    ///
-    /// # Errors
-    /// Returns [`Rejection::ReserveShort`] with the required reserve.
-    pub fn must_cover(&self, price: Uftns, reserved: Uftns, carbon_ug: u64) -> Result<(), Rejection> {
-        let carbon = self.carbon(carbon_ug);
-        let needed = Reserve { premium: self.premium(price), royalty: self.royalty(price), carbon }.total();
-        if needed <= reserved { Ok(()) } else { Err(Rejection::ReserveShort { needed, reserved }) }
+        let share = u128::from(price.0).saturating_mul(u128::from(parameters.get(Parameter::CarbonReservePpm)));
+        let carbon = amount(share.div_ceil(PPM)).max(MIN_CARBON_RESERVE);
+        Reserve { premium: self.premium(price), royalty: self.royalty(price), carbon }
     }
 }
 

@@ -1,12 +1,9 @@
-//! Pricing of work by capability, time of day and volume, including charges and discounts.
+//! Pricing of work: the charges and discounts on the base price that the host signs.
 
-pub(crate) mod capability;
-mod capability_record;
+mod allowance_record;
 mod charges;
 mod price;
-pub(crate) mod unit_price;
 
-pub use capability_record::{CapabilityRecord, VolumeRecord};
-pub use charges::{ChargeTerms, Reserve};
-pub use price::{Price, PriceInput, price};
-pub use unit_price::{PRICE_RANGE, unit_price};
+pub use allowance_record::AllowanceRecord;
+pub use charges::{ChargeTerms, MIN_CARBON_RESERVE, Reserve};
+pub use price::{PART_OVERHEAD_UNITS, Price, PriceInput, price, quota_capped};

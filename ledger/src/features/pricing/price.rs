@@ -10,21 +10,16 @@ use crate::types::Uftns;
 
 const PPM: u128 = 1_000_000;
 
+/// The fixed cost of handling a part, in units of work. A host may charge for it even if quota covers the part.
+pub const PART_OVERHEAD_UNITS: u64 = 100;
+
 /// The inputs for pricing one part of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PriceInput {
-    /// Units of work.
-    pub units: u64,
-    /// Price per unit, in millionths of a uFTNS.
-    pub unit_price: u64,
-    /// Number of units covered by quota.
-    pub covered_units: u64,
-    /// Price per covered unit, in millionths of a uFTNS.
-    pub covered_price: u64,
-    /// Maximum base price.
-    pub base_limit: Uftns,
-    /// Maximum total that the requester pays. At least `base_limit`.
-    pub limit: Uftns,
+    /// Base price.
+    pub base: Uftns,
+    /// Limit on the sum of the premium, the royalty and the carbon charge.
+    pub reserve: Uftns,
     /// Footprint in micrograms of CO2e.
     pub carbon_ug: u64,
     /// Renewable share of the host's energy, parts per million.
@@ -58,8 +53,7 @@ pub struct Price {
     pub green: Uftns,
     /// Total paid by the requester: base + carbon + premium + royalty - discount - green.
     pub total: Uftns,
-    /// Charges that exceeded the escrow's reserve. Non-zero only if the WebAssembly module was registered as content
-    /// after the escrow opened. With any other shortfall, the part is not paid.
+    /// Charges that exceeded the part's reserve and were not paid.
     pub uncovered: Uftns,
     /// Discounts left unpaid because the access fund or the carbon pool had too little.
     pub unfunded: Uftns,
@@ -91,12 +85,12 @@ impl Price {
 /// Computes the price of a part.
 ///
 /// Charges round up; discounts and royalties round down. Discounts shrink if the funds cannot pay them. If the reserve
-/// is too small, the royalty is cut first, then the premium, then the carbon charge, but never the base price. A part
-/// is paid only if its reserve covers the expected charges ([`ChargeTerms::must_cover`]).
+/// is too small, the carbon charge is cut first, then the royalty. The host states the footprint, and must not be able
+/// to displace the other charges with it.
 #[must_use]
 pub fn price(input: &PriceInput, parameters: &Parameters) -> Price {
     let get = |parameter| u128::from(parameters.get(parameter));
-    let base = base(input).min(u128::from(input.base_limit.0));
+    let base = u128::from(input.base.0);
     let carbon_due = u128::from(input.terms.carbon(input.carbon_ug).0);
     let premium_due = if input.access { 0 } else { u128::from(input.terms.premium(amount(base)).0) };
     let discount_due = if input.access { share(base, get(Parameter::DiscountPpm)) } else { 0 };
@@ -107,10 +101,10 @@ pub fn price(input: &PriceInput, parameters: &Parameters) -> Price {
     // Cap the discounts at the base price, so that a requester never earns from a request.
     let discount = discount_due.min(u128::from(input.access_fund.0)).min(base);
     let green = green_due.min(u128::from(input.carbon_pool.0)).min(base.saturating_sub(discount));
-    let room = u128::from(input.limit.0).saturating_add(discount).saturating_add(green).saturating_sub(base);
-    let carbon = carbon_due.min(room);
-    let premium = premium_due.min(room.saturating_sub(carbon));
-    let royalty = royalty_due.min(room.saturating_sub(carbon).saturating_sub(premium));
+    let reserve = u128::from(input.reserve.0);
+    let premium = premium_due.min(reserve);
+    let royalty = royalty_due.min(reserve.saturating_sub(premium));
+    let carbon = carbon_due.min(reserve.saturating_sub(premium).saturating_sub(royalty));
     let charges = carbon.saturating_add(premium).saturating_add(royalty);
     let charges_due = carbon_due.saturating_add(premium_due).saturating_add(royalty_due);
     let total = base.saturating_add(charges).saturating_sub(discount).saturating_sub(green);
@@ -129,12 +123,16 @@ pub fn price(input: &PriceInput, parameters: &Parameters) -> Price {
     }
 }
 
-/// Returns the base price, rounded down once at the end.
-fn base(input: &PriceInput) -> u128 {
-    let cost = |units: u64, price: u64| u128::from(units).saturating_mul(u128::from(price));
-    let covered = input.covered_units.min(input.units);
-    let plain = cost(input.units.saturating_sub(covered), input.unit_price);
-    plain.saturating_add(cost(covered, input.covered_price)).checked_div(PPM).unwrap_or(0)
+/// Returns the base price of a part for which the host asks `asked`, if quota covers some of its `units`.
+///
+/// The covered units and the [overhead](PART_OVERHEAD_UNITS) cost at most `reference` each. The other units keep their
+/// share of the asked price, rounded down. A host that asks no more than the reference price is always paid in full.
+#[must_use]
+pub fn quota_capped(asked: Uftns, units: u64, covered_units: u64, reference: Uftns) -> Uftns {
+    let uncovered = u128::from(asked.0).saturating_mul(u128::from(units.saturating_sub(covered_units)));
+    let uncovered = uncovered.checked_div(u128::from(units)).unwrap_or(0);
+    let covered = u128::from(covered_units.saturating_add(PART_OVERHEAD_UNITS)).saturating_mul(u128::from(reference.0));
+    asked.min(amount(uncovered.saturating_add(covered)))
 }
 
 fn share(of: u128, ppm: u128) -> u128 {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Purpose, PurposeRecord};
 use crate::features::escrow::Escrow;
-use crate::features::escrow::own::own_open_escrow;
+use crate::features::escrow::own::managed_open_escrow;
 use crate::features::governance::ElectedRole;
 use crate::features::{quota, reputation};
 use crate::parameters::Parameter;
@@ -22,7 +22,7 @@ pub struct DeclarePurpose {
 }
 
 /// Reports that a task's declared purpose is false. The sender must be a reviewer. Once enough reviewers agree on the
-/// actual purpose, it replaces the declared one. If the declared purpose had a higher priority, the requester is
+/// actual purpose, it replaces the declared one. If the declared purpose had a higher priority, its declarer is
 /// penalised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ReclassifyPurpose {
@@ -74,7 +74,7 @@ pub struct PurposeFalse {
     pub escrow: EscrowId,
     /// The effective purpose.
     pub purpose: Purpose,
-    /// The requester, who pays the penalty.
+    /// The account that declared the purpose and pays the penalty.
     pub account: AccountId,
     /// The charge for the overstated priority, proportional to the task's value.
     pub difference: Uftns,
@@ -84,13 +84,18 @@ pub struct PurposeFalse {
 
 impl DeclarePurpose {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<PurposeSet, ExecError> {
-        let escrow = own_open_escrow(working, call, &self.escrow)?;
+        let escrow = managed_open_escrow(working, call, &self.escrow)?;
         let key = PurposeRecord::key(&self.escrow);
         if working.get(&key)?.is_some() {
             return Err(Rejection::AlreadyDone(Done::PurposeDeclared).into());
         }
-        let record =
-            PurposeRecord { declared: self.purpose, in_force: self.purpose, reports: Vec::new(), false_claim: false };
+        let record = PurposeRecord {
+            declarer: call.account,
+            declared: self.purpose,
+            in_force: self.purpose,
+            reports: Vec::new(),
+            false_claim: false,
+        };
         working.write(key, &record);
         quota::purpose_changed(working, &self.escrow, &escrow, None, self.purpose.yields())?;
         Ok(PurposeSet { escrow: self.escrow, purpose: self.purpose })
@@ -134,9 +139,9 @@ impl ReclassifyPurpose {
     }
 }
 
-/// Penalises a requester for an overstated purpose, once per task.
+/// Penalises the declarer of an overstated purpose, once per task.
 ///
-/// The requester pays a share of the task's value, in proportion to the overstatement. It also pays a penalty and loses
+/// The declarer pays a share of the task's value, in proportion to the overstatement. It also pays a penalty and loses
 /// reputation. Only its free balance is charged, never the funds locked for workers.
 fn punish(
     working: &mut WorkingState<'_>,
@@ -147,16 +152,16 @@ fn punish(
 ) -> Result<PurposeFalse, ExecError> {
     let size = u128::from(escrow.amount_per_part.0).saturating_mul(u128::from(escrow.parts));
     let (declared, found) = (record.declared.factor_milli(access), record.in_force.factor_milli(access));
-    let balance = working.peek_account(&escrow.opener)?.map_or(Uftns::ZERO, |account| account.balance);
+    let balance = working.peek_account(&record.declarer)?.map_or(Uftns::ZERO, |account| account.balance);
     let difference = share(size, declared.saturating_sub(found), declared).min(balance);
     let rest = Uftns(balance.0.saturating_sub(difference.0));
     let penalty = share(size, working.parameter(Parameter::PurposePenaltyPpm), 1_000_000).min(rest);
     let taken = difference.checked_add(penalty).ok_or(Rejection::AmountOverflow)?;
-    working.debit(&escrow.opener, taken)?;
+    working.debit(&record.declarer, taken)?;
     let totals = &mut working.globals_mut().totals;
     totals.treasury = totals.treasury.checked_add(taken).ok_or(Rejection::AmountOverflow)?;
-    working.adjust_reputation(&escrow.opener, reputation::FALSE_PURPOSE, task)?;
-    let (account, purpose) = (escrow.opener, record.in_force);
+    working.adjust_reputation(&record.declarer, reputation::FALSE_PURPOSE, task)?;
+    let (account, purpose) = (record.declarer, record.in_force);
     Ok(PurposeFalse { escrow: *task, purpose, account, difference, penalty })
 }
 

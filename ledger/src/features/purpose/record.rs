@@ -114,6 +114,9 @@ serde_as_text!(Purpose, "enum": Self::ALL);
 /// The declared and effective purpose of a task.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct PurposeRecord {
+    /// The opener or manager that declared the purpose. It pays any penalty, so that a manager cannot cost the opener
+    /// more than the escrow holds.
+    pub declarer: AccountId,
     /// The purpose that the requester declared.
     pub declared: crate::features::purpose::Purpose,
     /// The effective purpose, after any reclassification.

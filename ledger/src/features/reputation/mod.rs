@@ -12,13 +12,10 @@ use crate::working::{ExecError, WorkingState};
 
 /// Score change for a paid part.
 pub(crate) const PAID: i32 = 2;
-/// Score change for a claim that reviewers rejected.
-pub(crate) const REFUSED: i32 = -100;
+/// Score change for a proven false receipt.
+pub(crate) const FALSE_RECEIPT: i32 = -300;
 /// Score change for a sealed bid that was never revealed.
 pub(crate) const UNOPENED: i32 = -20;
-/// Score change for winning an auction and not doing the work. It is only half of `UNOPENED`, because the winner may
-/// not be at fault. The ledger cannot see whether the requester sent the task.
-pub(crate) const UNSERVED: i32 = -10;
 /// Score change for an overstated purpose.
 pub(crate) const FALSE_PURPOSE: i32 = -50;
 /// Score change for equivocation.

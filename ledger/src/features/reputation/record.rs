@@ -1,4 +1,4 @@
-//! The reputation record: a score based on an account's receipts and dispute rulings.
+//! The reputation record: a score based on an account's receipts and proven offences.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;

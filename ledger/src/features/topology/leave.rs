@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::hardware::HardwareRecord;
-use super::{AgentRecord, ClusterRecord, NodeRecord, SectorRecord, index, placement};
+use super::{AgentRecord, ClusterRecord, NodeRecord, RetiredHostKeys, SectorRecord, index, placement};
 use crate::features::grants;
-use crate::features::pricing::CapabilityRecord;
-use crate::features::pricing::capability::capability_now;
 use crate::features::quota;
 use crate::types::{AccountId, AgentId, Capabilities, NodeId};
 use crate::working::{ExecError, WorkingState};
@@ -33,14 +31,16 @@ pub(super) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
     grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));
-    if working.get(&HardwareRecord::key(id))?.is_some() {
-        working.remove(HardwareRecord::key(id));
+    for key in [HardwareRecord::key(id), RetiredHostKeys::key(id)] {
+        if working.get(&key)?.is_some() {
+            working.remove(key);
+        }
     }
     working.remove(NodeRecord::key(id));
     Ok(())
 }
 
-/// Removes agents from the capability counts. Revokes any unused quota that their host received for them.
+/// Removes agents and revokes any unused quota that their host received for them.
 fn remove_agents(working: &mut WorkingState<'_>, account: &AccountId, agents: Vec<AgentId>) -> Result<(), ExecError> {
     let mut able: BTreeMap<Capabilities, u64> = BTreeMap::new();
     for agent in agents {
@@ -52,9 +52,6 @@ fn remove_agents(working: &mut WorkingState<'_>, account: &AccountId, agents: Ve
         working.remove(AgentRecord::key(agent));
     }
     for (capability, agents) in able {
-        let mut record = capability_now(working, capability)?;
-        record.agents = record.agents.saturating_sub(agents);
-        working.write(CapabilityRecord::key(capability), &record);
         quota::take_back(working, account, capability, agents)?;
     }
     Ok(())

@@ -11,6 +11,7 @@ mod placement;
 mod records;
 pub(crate) mod register_host;
 mod registration;
+mod retired_host_keys;
 mod service;
 mod sponsorship;
 mod voters;
@@ -21,6 +22,7 @@ pub use records::{AgentRange, AgentRecord, ClusterRecord, NodeRecord, SectorReco
 pub use registration::{
     AgentRegistration, MAX_ADDRESS_BYTES, MAX_ADDRESSES, MAX_TRANSPORT_KEY_BYTES, NodeRegistration, SignedRegistration,
 };
+pub use retired_host_keys::{MAX_RETIRED_HOST_KEYS, RetiredHostKeys};
 pub use service::{PROVEN_DAYS, Service};
 pub use sponsorship::Sponsorship;
 pub use voters::SECTOR_VOTERS;

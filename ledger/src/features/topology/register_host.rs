@@ -9,13 +9,11 @@ use super::{
     service, sponsorship,
 };
 use crate::features::grants;
-use crate::features::pricing::CapabilityRecord;
-use crate::features::pricing::capability::capability_now;
 use crate::features::quota;
 use crate::features::topology::index;
 use crate::parameters::Parameter;
 use crate::rejection::{Field, Limit, Rejection, within};
-use crate::types::{AgentId, Capabilities, ClusterId, NodeId, SectorId, Uftns, period_of};
+use crate::types::{AgentId, ClusterId, NodeId, SectorId, Uftns, period_of};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Maximum number of agents registered in one transaction.
@@ -98,18 +96,6 @@ impl RegisterHost {
         self.write_agents(working, node, sector, count).map(Some)
     }
 
-    /// Adds the new agents to the agent count of each capability.
-    fn count_capabilities(&self, working: &mut WorkingState<'_>) -> Result<(), ExecError> {
-        let all = self.agents.iter().fold(Capabilities::default(), |all, agent| all.union(agent.capabilities));
-        for capability in all.each() {
-            let mut record = capability_now(working, capability)?;
-            let agents = self.agents.iter().filter(|agent| agent.capabilities.contains(capability)).count();
-            record.agents = record.agents.saturating_add(agents as u64);
-            working.write(CapabilityRecord::key(capability), &record);
-        }
-        Ok(())
-    }
-
     fn write_agents(
         &self,
         working: &mut WorkingState<'_>,
@@ -133,7 +119,6 @@ impl RegisterHost {
             id = id.next();
         }
         working.globals_mut().counters.next_agent = id;
-        self.count_capabilities(working)?;
         quota::allocate(working, &node.account, &self.agents)?;
         let ranges = node.agents.len();
         match node.agents.last_mut().filter(|range| range.first.0.checked_add(u64::from(range.count)) == Some(first.0))

@@ -117,7 +117,6 @@ fn rejects_invalid_task_cancellations() {
         vec![
             ("UnknownEscrow", alice(), cancel(Hash::ZERO)),
             ("NotOpener", bob(), cancel(scene.task)),
-            ("AlreadyDone", alice(), cancel(scene.claimed)),
             ("AlreadyDone", alice(), cancel(scene.trade.order)),
             ("EscrowClosed", alice(), cancel(scene.trade.paid)),
         ]

@@ -5,7 +5,7 @@
 //! For those rejections, the snapshot pins only the encoding.
 
 use super::scene::{HOUR_MS, SALT, Scene, order, scene, terms};
-use crate::common::tasks::{receipt, report};
+use crate::common::tasks::{false_receipt, mandate_terms, open_with, receipt, report};
 use crate::common::{
     START, World, agents, alice, bob, id_of, key, node_registration, operator, prove, register, two_votes,
 };
@@ -151,6 +151,7 @@ fn escrows(h: &mut History) {
             amount_per_part: Uftns(1),
             reserve_per_part: Uftns(1),
             release_deadline,
+            mandate: None,
         };
         change(&mut op);
         Operation::EscrowOpen(op)
@@ -160,13 +161,16 @@ fn escrows(h: &mut History) {
     h.reject("deadline_too_far", &alice(), open(|op| op.release_deadline = TimeMs(u64::MAX)));
     h.reject("bad_capability", &alice(), open(|op| op.capability = Capabilities(0)));
     h.reject("reserve_short", &alice(), open(|_| ()));
-    let Scene { task, claimed, disputed, .. } = h.scene;
+    let task = h.scene.task;
     let cancel = |escrow| Operation::EscrowCancel(EscrowCancel { escrow });
     h.reject("unknown_escrow", &alice(), cancel(Hash::ZERO));
     h.reject("escrow_closed", &alice(), cancel(h.scene.trade.paid));
     h.reject("not_opener", &bob(), cancel(task));
-    h.reject("already_done", &alice(), cancel(claimed));
-    h.reject("not_drawn", &alice(), Operation::RuleClaim(RuleClaim { escrow: disputed, part: 0, pay: true }));
+    h.reject("already_done", &alice(), cancel(h.scene.trade.order));
+    let mandate = mandate_terms(h.world()).sign(&h.world().context, &[&alice()]);
+    h.reject("bad_mandate", &bob(), open_with(h.world(), &mandate, 1));
+    h.accept(&key(2), open_with(h.world(), &mandate, 3));
+    h.reject("mandate_exceeded", &key(2), open_with(h.world(), &mandate, 1));
     h.reject("quota_short", &alice(), Operation::ReserveQuota(ReserveQuota { escrow: task, units: 51 }));
     h.reject("no_emergency", &alice(), Operation::DrawQuota(DrawQuota { escrow: task, units: 1 }));
 }
@@ -180,7 +184,7 @@ fn receipts(h: &mut History) {
         ("wrong_module", TaskReport { module: Hash::ZERO, ..valid }),
         ("unknown_part", TaskReport { part: 3, ..valid }),
         ("part_released", TaskReport { part: 2, ..valid }),
-        ("task_failed", TaskReport { exit_code: 1, ..valid }),
+        ("price_above_limit", TaskReport { price: Uftns(10_001), ..valid }),
         ("unknown_agent", TaskReport { agent: AgentId(999), ..valid }),
         ("wrong_host", TaskReport { host: NodeId(2), ..valid }),
         ("frozen", TaskReport { agent: AgentId(40), ..valid }),
@@ -194,6 +198,8 @@ fn receipts(h: &mut History) {
     let mut altered = receipt(h.world(), valid);
     altered.report.output = Hash::ZERO;
     h.reject("bad_host_signature", &alice(), release(altered));
+    let proof = false_receipt(h.world(), receipt(h.world(), valid), &[2, 3]);
+    h.reject("too_few_attestations", &alice(), Operation::ProveFalseReceipt(proof));
 }
 
 fn market(h: &mut History) {
@@ -315,7 +321,7 @@ fn roots_are_pinned() {
 /// variants.
 #[test]
 fn detail_tags_are_pinned() {
-    use rejection::{Done, EvidenceFlaw, Field, Ineligible, Limit, Mismatch, Missing, Owned, SelfAction};
+    use rejection::{Done, EvidenceFlaw, Field, Ineligible, Limit, MandateFlaw, Mismatch, Missing, Owned, SelfAction};
     let enums = [
         ("Done", Done::TAGS),
         ("EvidenceFlaw", EvidenceFlaw::TAGS),
@@ -323,6 +329,7 @@ fn detail_tags_are_pinned() {
         ("Field", Field::TAGS),
         ("Ineligible", Ineligible::TAGS),
         ("Limit", Limit::TAGS),
+        ("MandateFlaw", MandateFlaw::TAGS),
         ("Mismatch", Mismatch::TAGS),
         ("Missing", Missing::TAGS),
         ("Owned", Owned::TAGS),

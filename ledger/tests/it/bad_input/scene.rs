@@ -1,6 +1,6 @@
 //! Test fixture: a ledger state in which one operation of every kind is valid.
 
-use crate::common::tasks::{mesh, open, receipt, report};
+use crate::common::tasks::{false_receipt, mandate_terms, mesh, open, open_with, receipt, report};
 use crate::common::{
     World, agents, alice, bob, id_of, key, node_registration, operator, prove, region, register, two_headers, two_votes,
 };
@@ -19,7 +19,7 @@ use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{
-    AccountId, AgentId, Capabilities, EscrowId, Hash, NodeId, PERIOD_MS, ProposalId, Scope, SectorId, Uftns,
+    AgentId, Capabilities, EscrowId, Hash, NodeId, PERIOD_MS, ProposalId, Scope, SectorId, Uftns,
 };
 
 pub const HOUR_MS: u64 = 3_600_000;
@@ -28,13 +28,10 @@ pub const SALT: Hash = Hash([7; 32]);
 /// The fixture's ledger state and the ids of the objects in it.
 pub struct Scene {
     pub world: World,
-    /// An open escrow with no claims.
+    /// An open escrow whose part 2 is paid.
     pub task: EscrowId,
-    /// An escrow whose part 0 is claimed.
-    pub claimed: EscrowId,
-    /// An escrow whose part 0 is disputed.
-    pub disputed: EscrowId,
-    pub panel: Vec<AccountId>,
+    /// An escrow whose purpose is disaster response.
+    pub relief: EscrowId,
     pub schedule: Hash,
     /// An auction in its commit phase.
     pub auction: Hash,
@@ -67,7 +64,7 @@ pub fn auction(world: &World, commit_ms: u64) -> OpenAuction {
         task: Hash::of(b"task"),
         module: Hash::of(b"module"),
         max_price: Uftns(50_000),
-        reserve: Uftns(10_000),
+        reserve: Uftns(15_000),
         commit_until,
         reveal_until: commit_until.plus_ms(2 * HOUR_MS),
         release_deadline: commit_until.plus_ms(4 * HOUR_MS),
@@ -77,11 +74,6 @@ pub fn auction(world: &World, commit_ms: u64) -> OpenAuction {
 pub fn schedule(world: &World) -> Schedule {
     let first_at = world.now().plus_ms(HOUR_MS);
     Schedule { to: id_of(&bob()), amount: Uftns(1_000), times: 3, first_at, every_ms: 60_000, memo: "rent".into() }
-}
-
-fn claim(world: &mut World, escrow: EscrowId) {
-    let receipt = receipt(world, report(0));
-    world.must(&key(1), Operation::ClaimPart(ClaimPart { escrow, receipt }));
 }
 
 fn attested(world: &mut World, evidence: Hash) {
@@ -94,9 +86,7 @@ fn attested(world: &mut World, evidence: Hash) {
 
 pub fn scene() -> Scene {
     let mut genesis = crate::common::genesis();
-    for parameter in [Parameter::VotingMs, Parameter::ChallengeMs, Parameter::RulingMs] {
-        genesis.parameters.0.insert(parameter, HOUR_MS);
-    }
+    genesis.parameters.0.insert(Parameter::VotingMs, HOUR_MS);
     let mut world = mesh(World::of(genesis));
     for (who, role) in [(key(1), StakeRole::Host), (key(2), StakeRole::Validator), (bob(), StakeRole::Reviewer)] {
         world.must(&who, Operation::Bond(Bond { role, amount: Uftns(500_000) }));
@@ -107,12 +97,8 @@ pub fn scene() -> Scene {
     world.must(&key(3), Operation::SealBid(SealBid { auction: revealing, sealed }));
     world.run(6_000, vec![]);
 
-    let (task, claimed, disputed) =
-        (open(&mut world, 3, 9 * HOUR_MS), open(&mut world, 3, 9 * HOUR_MS), open(&mut world, 3, 9 * HOUR_MS));
-    claim(&mut world, claimed);
-    claim(&mut world, disputed);
-    world.must(&alice(), Operation::DisputeClaim(DisputeClaim { escrow: disputed, part: 0 }));
-    let purpose = DeclarePurpose { escrow: claimed, purpose: Purpose::DisasterResponse };
+    let (task, relief) = (open(&mut world, 3, 9 * HOUR_MS), open(&mut world, 3, 9 * HOUR_MS));
+    let purpose = DeclarePurpose { escrow: relief, purpose: Purpose::DisasterResponse };
     world.must(&alice(), Operation::DeclarePurpose(purpose));
     let plan = schedule(&world);
     let (schedule, _) = world.must(&alice(), Operation::Schedule(plan));
@@ -137,13 +123,12 @@ pub fn scene() -> Scene {
     let freeze =
         Freeze { scope: Scope::Agent(AgentId(40)), reason: "drill".into(), until: world.now().plus_ms(HOUR_MS) };
     world.must(&operator(), Operation::Freeze(freeze));
-    let (offer, lent) = quotas(&mut world, claimed);
+    let (offer, lent) = quotas(&mut world, relief);
     let trade = trade(&mut world);
     let declare = |what| Operation::Declare(Declare { what, evidence: Hash::of(b"bill") });
     world.must(&operator(), declare(Declaration::Region(region("BD"))));
     world.must(&key(1), declare(Declaration::RenewablePpm(700_000)));
-    let panel = query::claim(&world.state, &disputed, 0).unwrap().unwrap().panel;
-    Scene { world, task, claimed, disputed, panel, schedule, auction, revealing, offer, lent, trade }
+    Scene { world, task, relief, schedule, auction, revealing, offer, lent, trade }
 }
 
 /// Sets up quota state. Node 1 offers quota for sale, lends some to Alice and reserves some for a luxury task. A flood
@@ -161,6 +146,7 @@ fn quotas(world: &mut World, relief: EscrowId) -> (Hash, Hash) {
         amount_per_part: Uftns(7),
         reserve_per_part: Uftns(9),
         release_deadline: world.now().plus_ms(9 * HOUR_MS),
+        mandate: None,
     };
     let (escrow, _) = world.must(&key(1), Operation::EscrowOpen(luxury));
     world.must(&key(1), Operation::ReserveQuota(ReserveQuota { escrow, units: 10 }));
@@ -240,6 +226,7 @@ pub fn examples(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         amount_per_part: Uftns(7),
         reserve_per_part: Uftns(8),
         release_deadline: now.plus_ms(9_000),
+        mandate: None,
     };
     let mut examples = vec![
         (alice(), Operation::Transfer(Transfer { to, amount: Uftns(5), memo: "rent".into() })),
@@ -275,7 +262,6 @@ fn orders(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (key(1), Operation::WithdrawListing(WithdrawListing { listing })),
         (key(2), Operation::ReviewListing(ReviewListing { listing, safety: Safety::Reviewed })),
         (bob(), Operation::PlaceOrder(order(world, trade.compute, Some(work())))),
-        (key(1), Operation::ClaimDelivery(ClaimDelivery { order: trade.order })),
         (alice(), Operation::AcceptDelivery(AcceptDelivery { order: trade.order })),
         (alice(), Operation::RateOrder(RateOrder { order: trade.paid, stars: 5 })),
     ]
@@ -292,7 +278,7 @@ fn carbon(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (alice(), Operation::TransferCredits(TransferCredits { to, amount_ug: 10 })),
         (alice(), Operation::RetireCredits(RetireCredits { amount_ug: 10 })),
         (alice(), Operation::DeclarePurpose(DeclarePurpose { escrow: scene.task, purpose: Purpose::Education })),
-        (key(2), Operation::ReclassifyPurpose(ReclassifyPurpose { escrow: scene.claimed, purpose: Purpose::Luxury })),
+        (key(2), Operation::ReclassifyPurpose(ReclassifyPurpose { escrow: scene.relief, purpose: Purpose::Luxury })),
         (key(1), Operation::SignalEmergency(signal)),
         (bob(), Operation::Declare(Declare { what: Declaration::Region(region("KE")), evidence: fresh })),
         (key(2), Operation::Declare(Declare { what: Declaration::RenewablePpm(400_000), evidence: fresh })),
@@ -312,7 +298,6 @@ fn carbon(scene: &Scene) -> Vec<(SecretKey, Operation)> {
 fn market(scene: &Scene) -> Vec<(SecretKey, Operation)> {
     let world = &scene.world;
     let sealed = sealed_bid(&scene.auction, &id_of(&bob()), Uftns(9), 5, &SALT);
-    let judge = (2..=4).map(key).find(|key| scene.panel.contains(&id_of(key))).unwrap();
     let bid = OpenBid { auction: scene.revealing, price: Uftns(9_000), carbon_ug: 5, salt: SALT };
     let owners = vec![ContentShare { owner: id_of(&alice()), ppm: 1_000_000 }];
     let parents = vec![ContentParent { content: Hash::of(b"paper"), royalty_ppm: 100_000 }];
@@ -331,11 +316,11 @@ fn market(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (bob(), Operation::CollectRoyalties(CollectRoyalties { content: Hash::of(b"module") })),
         (key(3), Operation::DeclareHardware(DeclareHardware { embodied_g: 9, lifespan_h: 9, slots: 9 })),
         (key(3), Operation::ChangeAddresses(ChangeAddresses { addresses: vec!["/ip4/192.0.2.1/tcp/7430".into()] })),
-        (key(1), Operation::ClaimPart(ClaimPart { escrow: scene.task, receipt: receipt(world, report(0)) })),
-        (alice(), Operation::DisputeClaim(DisputeClaim { escrow: scene.claimed, part: 0 })),
         (alice(), Operation::EscrowCancel(EscrowCancel { escrow: scene.task })),
+        (alice(), Operation::EscrowDelegate(EscrowDelegate { escrow: scene.task, manager: id_of(&bob()) })),
+        (key(2), open_with(world, &mandate_terms(world).sign(&world.context, &[&alice()]), 1)),
+        (bob(), Operation::ProveFalseReceipt(false_receipt(world, receipt(world, report(0)), &[2, 3, 4]))),
         (key(3), Operation::SignalVersion(SignalVersion { version: 2 })),
-        (judge, Operation::RuleClaim(RuleClaim { escrow: scene.disputed, part: 0, pay: true })),
         (alice(), Operation::OpenAuction(auction(world, HOUR_MS))),
         (bob(), Operation::SealBid(SealBid { auction: scene.auction, sealed })),
         (key(3), Operation::OpenBid(bid)),
@@ -352,7 +337,7 @@ fn quota(scene: &Scene) -> Vec<(SecretKey, Operation)> {
         (bob(), Operation::TakeQuota(TakeQuota { offer: scene.offer })),
         (key(1), Operation::WithdrawQuota(WithdrawQuota { offer: scene.offer })),
         (alice(), Operation::ReserveQuota(ReserveQuota { escrow: scene.task, units: 50 })),
-        (alice(), Operation::DrawQuota(DrawQuota { escrow: scene.claimed, units: 10 })),
+        (alice(), Operation::DrawQuota(DrawQuota { escrow: scene.relief, units: 10 })),
     ]
 }
 

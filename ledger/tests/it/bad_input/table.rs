@@ -96,7 +96,7 @@ fn rejects_invalid_schedules_and_bonds() {
 }
 
 #[test]
-fn rejects_invalid_escrows_and_claims() {
+fn rejects_invalid_escrow_operations() {
     check(|scene| {
         let open = |parts, amount, deadline| {
             Operation::EscrowOpen(EscrowOpen {
@@ -107,6 +107,7 @@ fn rejects_invalid_escrows_and_claims() {
                 amount_per_part: Uftns(amount),
                 reserve_per_part: Uftns(1),
                 release_deadline: deadline,
+                mandate: None,
             })
         };
         let soon = scene.world.now().plus_ms(9_000);
@@ -118,9 +119,7 @@ fn rejects_invalid_escrows_and_claims() {
         };
         let receipt = receipt(&scene.world, report(1));
         let release = |escrow| Operation::EscrowRelease(EscrowRelease { escrow, receipt });
-        let claim = |escrow| Operation::ClaimPart(ClaimPart { escrow, receipt });
-        let dispute = |escrow, part| Operation::DisputeClaim(DisputeClaim { escrow, part });
-        let rule = |escrow| Operation::RuleClaim(RuleClaim { escrow, part: 0, pay: true });
+        let delegate = |escrow| Operation::EscrowDelegate(EscrowDelegate { escrow, manager: id_of(&bob()) });
         let declare = |escrow, purpose| Operation::DeclarePurpose(DeclarePurpose { escrow, purpose });
         let reclassify = |escrow, purpose| Operation::ReclassifyPurpose(ReclassifyPurpose { escrow, purpose });
         vec![
@@ -135,25 +134,18 @@ fn rejects_invalid_escrows_and_claims() {
             ("DeadlineTooFar", alice(), open(1, 1, TimeMs(u64::MAX))),
             ("AmountOverflow", alice(), open(2, u64::MAX, soon)),
             ("ReserveShort { needed: Uftns(5), reserved: Uftns(1)", alice(), open(1, 1, soon)),
-            ("ReserveShort { needed: Uftns(20500), reserved: Uftns(1)", bob(), open(1, 100_000, soon)),
+            ("ReserveShort { needed: Uftns(35000), reserved: Uftns(1)", bob(), open(1, 100_000, soon)),
             ("UnknownEscrow", alice(), release(Hash::ZERO)),
             ("NotOpener", bob(), release(scene.task)),
-            ("UnknownEscrow", key(1), claim(Hash::ZERO)),
-            ("NotOwner", alice(), claim(scene.task)),
-            ("UnknownEscrow", alice(), dispute(Hash::ZERO, 0)),
-            ("Unknown(", alice(), dispute(scene.claimed, 1)),
-            ("Unknown(", alice(), dispute(scene.claimed, u32::MAX)),
-            ("NotOpener", bob(), dispute(scene.claimed, 0)),
-            ("AlreadyDone", alice(), dispute(scene.disputed, 0)),
-            ("Unknown(", key(2), rule(scene.task)),
-            ("AlreadyDone", key(2), rule(scene.claimed)),
-            ("NotDrawn", alice(), rule(scene.disputed)),
+            ("UnknownEscrow", alice(), delegate(Hash::ZERO)),
+            ("NotOpener", bob(), delegate(scene.task)),
+            ("EscrowClosed", alice(), delegate(scene.trade.paid)),
             ("UnknownEscrow", alice(), declare(Hash::ZERO, Purpose::Luxury)),
             ("NotOpener", bob(), declare(scene.task, Purpose::Luxury)),
-            ("AlreadyDone", alice(), declare(scene.claimed, Purpose::Luxury)),
-            ("MissingRole", alice(), reclassify(scene.claimed, Purpose::Luxury)),
+            ("AlreadyDone", alice(), declare(scene.relief, Purpose::Luxury)),
+            ("MissingRole", alice(), reclassify(scene.relief, Purpose::Luxury)),
             ("Unknown(", key(2), reclassify(scene.task, Purpose::Luxury)),
-            ("AlreadyDone", key(2), reclassify(scene.claimed, Purpose::DisasterResponse)),
+            ("AlreadyDone", key(2), reclassify(scene.relief, Purpose::DisasterResponse)),
         ]
     });
 }
@@ -228,7 +220,7 @@ fn rejects_invalid_quota_operations() {
             ("QuotaShort", alice(), reserve(scene.task, u64::MAX)),
             ("OutOfBounds { field: Units", alice(), draw(Hash::ZERO, 0)),
             ("UnknownEscrow", alice(), draw(Hash::ZERO, 1)),
-            ("NotOpener", bob(), draw(scene.claimed, 1)),
+            ("NotOpener", bob(), draw(scene.relief, 1)),
             ("NoEmergency", alice(), draw(scene.task, 1)),
         ]
     });
@@ -300,7 +292,6 @@ fn rejects_invalid_market_orders() {
             let work = OrderedWork { parts, reserve_per_part: Uftns(reserve), ..work() };
             place(trade.compute, Some(work), |_| {})
         };
-        let claim = |order| Operation::ClaimDelivery(ClaimDelivery { order });
         let accept = |order| Operation::AcceptDelivery(AcceptDelivery { order });
         let rate = |order, stars| Operation::RateOrder(RateOrder { order, stars });
         let release = |escrow| {
@@ -322,11 +313,6 @@ fn rejects_invalid_market_orders() {
             ("AmountOverflow", bob(), hire(1, u64::MAX)),
             ("AmountOverflow", bob(), hire(4_096, u64::MAX / 4_095)),
             ("Overdrawn", bob(), hire(1, u64::MAX - 50)),
-            ("Unknown(", key(1), claim(Hash::ZERO)),
-            ("Unknown(", key(1), claim(scene.task)),
-            ("Unknown(", key(1), claim(trade.hired)),
-            ("NotOwner", alice(), claim(trade.order)),
-            ("EscrowClosed", key(1), claim(trade.paid)),
             ("Unknown(", alice(), accept(scene.task)),
             ("Unknown(", alice(), accept(trade.hired)),
             ("NotOpener", bob(), accept(trade.order)),

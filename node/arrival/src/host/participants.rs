@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use mesh30k_arrival_core::council::{
     Absence, Barrier, BarrierAction, Candidate, CouncilQuestion, ParticipantId, ToConvener, ToHost,
 };
-use mesh30k_arrival_core::event::{Event, HostMessage, SignedEvent};
+use mesh30k_arrival_core::event::{HostMessage, SignedEvent};
 use mesh30k_arrival_core::hosted::{HostedAgent, ProgramState};
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope};
 use tokio::sync::watch;
 
@@ -86,7 +87,7 @@ impl Host {
         context.shared.expect(event.id, event.target, now.mesh);
         for &agent in &event.agents {
             if self.list.contains_key(&agent)
-                && let Err(why) = self.register(context, event, agent, Some(from), &motion.question)
+                && let Err(why) = self.register(context, signed, agent, Some(from), &motion.question)
             {
                 context.transport.send(from, Message::ToConvener(ToConvener::Absent { event: event.id, agent, why }));
             }
@@ -109,7 +110,8 @@ impl Host {
             let actions = self.participants.barrier.cancel(meant);
             self.run_barrier_actions(context, actions);
         }
-        let HostMessage::Stage(SignedEvent { event, .. }) = message else { return };
+        let HostMessage::Stage(signed) = message else { return };
+        let event = &signed.event;
         if !event.reaches_programs() {
             return;
         }
@@ -120,7 +122,7 @@ impl Host {
             if !self.list.get(&agent).is_some_and(is_meant) {
                 continue;
             }
-            let state = match self.register(context, event, agent, None, &String::from_utf8_lossy(&event.payload)) {
+            let state = match self.register(context, signed, agent, None, &String::from_utf8_lossy(&event.payload)) {
                 Ok(false) => continue,
                 Ok(true) => ProgramState::Working,
                 Err(_) => ProgramState::Failed,
@@ -133,7 +135,7 @@ impl Host {
     fn register(
         &mut self,
         context: &Context,
-        event: &Event,
+        signed: &SignedEvent,
         agent: AgentId,
         convener: Option<NodeId>,
         input: &str,
@@ -146,6 +148,12 @@ impl Host {
         }
         let programs = context.shared.programs.get().ok_or(Absence::NoProgram)?;
         let name = programs.program(agent).ok_or(Absence::NoProgram)?.name;
+        // A council that this node signed itself comes from the agent's owner, who is always allowed.
+        let (event, authority) = (&signed.event, signed.authority());
+        let is_own = convener == Some(context.me) && authority == context.transport.key().public();
+        if !is_own && !programs.allows(agent, &KeyPolicy::single(authority).account()) {
+            return Err(Absence::NotAllowed);
+        }
         let (now, barrier) = (context.clock.now(), &mut self.participants.barrier);
         let registered = barrier.register(now.mesh, event, (agent, &name), convener, convener == Some(context.me));
         if !registered.inspect_err(|_| context.shared.count("no_seat"))? {

@@ -31,6 +31,7 @@ mod censorship_detector;
 mod chunk_plan;
 mod core;
 mod mempool;
+mod nonces;
 mod offers;
 mod order;
 mod recovery;
@@ -57,6 +58,7 @@ pub use chunk_plan::{
 };
 pub use core::{Applied, Core, Finalized, StorageFailed};
 pub use mempool::{Mempool, MempoolError};
+pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
 pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
 pub use order::order;
 pub use recovery::{ApplyRestartError, StatementError, apply_restart, make_statement};

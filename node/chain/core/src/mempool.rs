@@ -309,6 +309,12 @@ impl Mempool {
         self.ids.contains(id)
     }
 
+    /// Returns whether a transaction from `account` with this nonce is pending.
+    #[must_use]
+    pub fn holds_nonce(&self, account: &AccountId, nonce: u64) -> bool {
+        self.accounts.get(account).is_some_and(|own| own.waiting().contains_key(&nonce))
+    }
+
     /// Iterates over all pending transactions in queue order.
     pub fn iter(&self) -> impl Iterator<Item = &SignedTransaction> {
         let own = self.turns.values().filter_map(|account| self.accounts.get(account));

@@ -8,7 +8,7 @@ use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::own::{RETRY_MAX_MS, TRIES_MAX, pause_ms};
+use crate::backoff::{RETRY_MAX_MS, TRIES_MAX, pause_ms};
 
 /// Capacity of the pool. When it is full, an entry in state `Punished` or `GivenUp` is evicted. If there is none, the
 /// new entry is dropped and counted in the metrics.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use mesh30k_consensus::finality::Evidence;
 use mesh30k_ledger::finality::{Equivocation, SigningSlot};
-use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{NodeId, TimeMs, TxId};
@@ -48,7 +47,7 @@ impl LedgerHandle {
     #[must_use]
     pub fn evidence(&self) -> Vec<EvidenceRow> {
         let mut entries = self.evidence_store().entries();
-        entries.settle(&LedgerView { ledger: self, key: None });
+        entries.settle(&LedgerView { ledger: self });
         let row = |(place, kept): (&pool::EvidenceKey, &pool::PoolEntry)| EvidenceRow {
             height: place.height,
             kind: place.kind,
@@ -73,10 +72,9 @@ impl LedgerHandle {
     }
 }
 
-/// Answers the pool's queries from the ledger. `key` belongs to the account that pays submission fees.
+/// Answers the pool's queries from the ledger.
 struct LedgerView<'a> {
     ledger: &'a LedgerHandle,
-    key: Option<&'a SecretKey>,
 }
 
 impl View for LedgerView<'_> {
@@ -90,24 +88,24 @@ impl View for LedgerView<'_> {
 
     fn can_pay(&self, proof: &Equivocation) -> bool {
         let op = Operation::ProveEquivocation(ProveEquivocation(Box::new(*proof)));
-        self.key.is_some_and(|key| self.ledger.can_pay(key, op))
+        self.ledger.wallet().can_pay(op)
     }
 }
 
 /// Submits stored evidence to the ledger, with retries. Only validators submit, and each pays from its own account.
 /// Never returns.
-pub(crate) async fn run_submitter(ledger: LedgerHandle, key: SecretKey) {
+pub(crate) async fn run_submitter(ledger: LedgerHandle) {
     loop {
         let due = if ledger.validator().is_none() {
             Vec::new()
         } else {
             let mut entries = ledger.evidence_store().entries();
-            let due = entries.due(TimeMs(clock::wall_ms()), &LedgerView { ledger: &ledger, key: Some(&key) });
+            let due = entries.due(TimeMs(clock::wall_ms()), &LedgerView { ledger: &ledger });
             ledger.count_evidence(&entries);
             due
         };
         for proof in due {
-            submit_proof(&ledger, &key, &proof).await;
+            submit_proof(&ledger, &proof).await;
         }
         let next_at = ledger.evidence_store().entries().next_at();
         let filed = ledger.evidence_store().filed.notified();
@@ -122,17 +120,17 @@ pub(crate) async fn run_submitter(ledger: LedgerHandle, key: SecretKey) {
     }
 }
 
-async fn submit_proof(ledger: &LedgerHandle, key: &SecretKey, proof: &Equivocation) {
+async fn submit_proof(ledger: &LedgerHandle, proof: &Equivocation) {
     let SigningSlot { validator: offender, height, .. } = proof.place();
-    match ledger.submit_own(key, Operation::ProveEquivocation(ProveEquivocation(Box::new(*proof)))) {
-        Ok(id) => {
-            ledger.metrics().evidence_submitted.inc();
-            tracing::warn!(%offender, %height, %id, "submitted evidence to the ledger");
-            ledger.wait_own(&id).await;
-            let mut entries = ledger.evidence_store().entries();
-            entries.settle(&LedgerView { ledger, key: None });
-            ledger.count_evidence(&entries);
-        }
-        Err(error) => tracing::info!(%offender, %error, "evidence submission failed; retrying later"),
+    let on_signed = |id: TxId| {
+        ledger.metrics().evidence_submitted.inc();
+        tracing::warn!(%offender, %height, %id, "submitting evidence to the ledger");
+    };
+    let op = Operation::ProveEquivocation(ProveEquivocation(Box::new(*proof)));
+    if let Err(error) = ledger.wallet().execute(op, on_signed).await {
+        tracing::info!(%offender, %error, "evidence submission failed; retrying later");
     }
+    let mut entries = ledger.evidence_store().entries();
+    entries.settle(&LedgerView { ledger });
+    ledger.count_evidence(&entries);
 }

@@ -6,7 +6,7 @@ use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, TimeMs, TxId};
 use mesh30k_runtime::clock;
 
 use super::LedgerHandle;
@@ -74,6 +74,13 @@ impl LedgerHandle {
             return Err(SubmitError::ReadOnly(reason));
         }
         self.0.submissions.admit(batch).await.ok_or(SubmitError::Closed)
+    }
+
+    /// Returns the lowest nonce from `next_nonce` on that no transaction from `account` in this node's mempool uses.
+    #[must_use]
+    pub fn pending_nonce(&self, account: &AccountId, next_nonce: u64) -> u64 {
+        let pool = self.pool();
+        (next_nonce..u64::MAX).find(|nonce| !pool.holds_nonce(account, *nonce)).unwrap_or(u64::MAX)
     }
 
     /// Accepts or rejects each transaction individually. Cheap checks run first, then the signatures are verified as

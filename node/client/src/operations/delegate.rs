@@ -1,37 +1,33 @@
-//! Delegation: runs a task on the best matching agent.
+//! Delegation: assigns a task to the best matching agent.
 
 use mesh30k_api::mesh::FoundRow;
-use mesh30k_ledger::types::Capabilities;
+use mesh30k_api::tasks::{Program, TaskSpec};
+use mesh30k_types::skill::Skill;
 
 use super::OperationError;
-use super::find::{FindRequest, find};
-use crate::tasks::{self, Module, Progress, TaskOrder, TaskResult};
-use crate::wallet::Wallet;
+use super::find::{FOUND_MAX, FindRequest, find};
+use crate::ApiClient;
 
-/// Maximum number of agents to search when looking for an agent by name.
-const NAMED_AMONG: usize = 10_000;
-
-/// Runs `order` on the best capable agent that matches `wanted`. `wallet` pays for the task.
-///
-/// If that agent fails, the node retries on other agents. The result shows which agent did the work.
+/// Finds the best agent that matches `wanted` and can run `task`, and restricts `task` to that agent's node.
 ///
 /// # Errors
-/// Returns [`OperationError::NoMatchingAgent`] if no agent matches. Otherwise the same as [`tasks::run`].
-pub fn delegate(
-    wallet: &Wallet,
-    wanted: &FindRequest,
-    order: TaskOrder,
-    on_progress: &(dyn Fn(Progress) + Sync),
-) -> Result<(FoundRow, TaskResult), OperationError> {
-    let (needed, name) = match order.module {
-        Module::Skill { skill, name } => (skill.capabilities(), name),
-        Module::Named(_) | Module::Bytes(_) => (Capabilities::COMPUTE, None),
+/// Returns [`OperationError::NoMatchingAgent`] if no agent matches, and another error if the request fails.
+pub fn delegate(client: &ApiClient, wanted: &FindRequest, task: &mut TaskSpec) -> Result<FoundRow, OperationError> {
+    let (capability, name) = match &task.program {
+        Program::Wasm(_) => ("compute".to_owned(), None),
+        Program::Agent(query) => {
+            (query.skill.as_ref().map_or_else(|| "attached".to_owned(), Skill::to_string), query.name)
+        }
     };
-    let mut wanted = FindRequest { n: Some(name.map_or(1, |_| NAMED_AMONG)), ..wanted.clone() };
-    wanted.capabilities.extend(needed.names().map(str::to_owned));
-    let best = find(wallet.client(), &wanted)?.into_iter().find(|row| name.is_none() || row.name == name);
-    let best = best.ok_or(OperationError::NoMatchingAgent)?;
-    let order = TaskOrder { agent: Some(best.agent), ..order };
-    let result = tasks::run(wallet, &order, on_progress)?;
-    Ok((best, result))
+    let hosts = &mut task.options.hosts;
+    let n = if name.is_none() && hosts.is_empty() { 1 } else { FOUND_MAX };
+    let mut wanted = FindRequest { n: Some(n), ..wanted.clone() };
+    wanted.capabilities.push(capability);
+    let fits = |row: &FoundRow| (name.is_none() || row.name == name) && (hosts.is_empty() || hosts.contains(&row.host));
+    let best = find(client, &wanted)?.into_iter().find(fits).ok_or(OperationError::NoMatchingAgent)?;
+    *hosts = vec![best.host];
+    if let Program::Agent(query) = &mut task.program {
+        query.name = best.name;
+    }
+    Ok(best)
 }

@@ -2,8 +2,12 @@
 
 use mesh30k_api::mesh::FoundRow;
 use mesh30k_ledger::types::{AgentClass, Region, SectorId};
+use mesh30k_types::skill::Skill;
 
 use crate::{ApiClient, ClientError};
+
+/// The most results that a node returns for one search.
+pub(super) const FOUND_MAX: usize = 10_000;
 
 /// Filters and sort key of an agent search.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +36,15 @@ pub struct FindRequest {
 /// Fails if the request fails or a filter value is invalid.
 pub fn find(client: &ApiClient, order: &FindRequest) -> Result<Vec<FoundRow>, ClientError> {
     client.get(&order.path())
+}
+
+impl ApiClient {
+    /// Lists the active attached agents, cheapest first.
+    pub fn sellers(&self, skill: Option<Skill>) -> Result<Vec<FoundRow>, ClientError> {
+        let capabilities = ["attached".to_owned()].into_iter().chain(skill.map(|skill| skill.to_string())).collect();
+        let sort = Some("price".to_owned());
+        find(self, &FindRequest { capabilities, n: Some(FOUND_MAX), sort, ..FindRequest::default() })
+    }
 }
 
 impl FindRequest {

@@ -20,7 +20,6 @@ use mesh30k_arrival_core::event::PipelineError;
 
 use crate::ClientError;
 use crate::events::EventsError;
-use crate::tasks::TaskError;
 
 /// Error returned by an operation.
 #[derive(Debug, thiserror::Error)]
@@ -30,9 +29,6 @@ pub enum OperationError {
     /// A request to the node failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// A task of the operation failed.
-    #[error(transparent)]
-    Work(#[from] TaskError),
     /// No agent matches the delegation filters.
     #[error(
         "no agent that can run tasks matches the filters; see `mesh30k mesh find --capability compute --state any`"

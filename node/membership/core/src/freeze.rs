@@ -1,6 +1,6 @@
 //! Tracks active freezes. A freeze takes effect on receipt, but the ledger is authoritative.
 //!
-//! Freezes are enforced for agents in `node/arrival/src/host.rs` and for tasks in `node/tasks/src/host.rs`.
+//! Freezes are enforced for agents in `node/arrival/src/host.rs` and for tasks in `node/tasks/src/executor.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,7 +1,7 @@
 //! Retry state of a background job: exponential backoff with a limit on attempts.
 
 use mesh30k_api::status::BackgroundJobState;
-use mesh30k_chain::own::{RETRY_MAX_MS, TRIES_MAX, pause_ms};
+use mesh30k_chain::backoff::{RETRY_MAX_MS, TRIES_MAX, pause_ms};
 use mesh30k_ledger::types::TimeMs;
 
 /// The retry state of one transaction.

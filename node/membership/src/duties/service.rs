@@ -11,13 +11,11 @@ use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::features::carbon::IntensityRecord;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::features::topology::SectorAttestationRecord;
-use mesh30k_ledger::key_policy::KeyPolicy;
-use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{AttestSector, Operation, RotateKey};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{AccountId, NodeId, Region, SectorId, TimeMs};
+use mesh30k_ledger::types::{AccountId, NodeId, Region, SectorId, TimeMs, TxId};
 use mesh30k_membership_core::lead::PeriodDigest;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
@@ -36,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Dependencies of the background jobs.
 pub struct BackgroundJobParts {
     pub me: NodeId,
-    /// The node's keys. The account key signs transactions, and the host and agent keys are rotated.
+    /// The node's keys. The host and agent keys are rotated.
     pub identity: Arc<NodeIdentity>,
     pub ledger: LedgerHandle,
     /// Gives access to the sectors in which the node votes.
@@ -83,19 +81,15 @@ impl BackgroundJobHandle {
 /// Starts the background jobs.
 #[must_use]
 pub fn start(parts: BackgroundJobParts) -> BackgroundJobHandle {
-    let key = parts.identity.account();
-    let account = KeyPolicy::single(key.public()).account();
+    let account = parts.ledger.wallet().account();
     let handle = BackgroundJobHandle(Arc::new(Mutex::new(Schedulers::new(&parts, account))));
-    let service =
-        Service { parts, key, account, handle: handle.clone(), absences: Absences::default(), was_unpaid: false };
+    let service = Service { parts, account, handle: handle.clone(), absences: Absences::default(), was_unpaid: false };
     spawn_restarted("duties", service, |service| Box::pin(service.run()));
     handle
 }
 
 struct Service {
     parts: BackgroundJobParts,
-    /// The key of the node's account.
-    key: SecretKey,
     account: AccountId,
     handle: BackgroundJobHandle,
     absences: Absences,
@@ -138,16 +132,17 @@ impl Service {
     fn due(&self, now: TimeMs) -> Vec<(BackgroundJob, Operation)> {
         let sealed = self.sealed(now);
         let snapshot = self.snapshot(now);
-        let (ledger, key) = (&self.parts.ledger, &self.key);
+        let ledger = &self.parts.ledger;
         let mut schedulers = self.handle.schedulers();
         let mut due: Vec<_> = schedulers
             .anchors
-            .due(now, &sealed, &View { ledger, sectors: &self.parts.sectors, absences: &self.absences, key })
+            .due(now, &sealed, &View { ledger, sectors: &self.parts.sectors, absences: &self.absences })
             .into_iter()
             .map(|anchor| (BackgroundJob::Attestation, Operation::AttestSector(anchor)))
             .collect();
         if let (Some(book), Some(snapshot)) = (&mut schedulers.intensity, snapshot) {
-            let report = book.due(now, &snapshot, |report| ledger.can_pay(key, Operation::ReportIntensity(*report)));
+            let report =
+                book.due(now, &snapshot, |report| ledger.wallet().can_pay(Operation::ReportIntensity(*report)));
             due.extend(report.map(|report| (BackgroundJob::Intensity, Operation::ReportIntensity(report))));
         }
         let rotations = self.rotations(now, &mut schedulers.keys);
@@ -173,9 +168,8 @@ impl Service {
             Ok(renewed)
         });
         match newest {
-            Ok(newest) => book.due(now, &newest, &hosted, |op| {
-                self.parts.ledger.can_pay(&self.key, Operation::RotateKey(op.clone()))
-            }),
+            Ok(newest) => book
+                .due(now, &newest, &hosted, |op| self.parts.ledger.wallet().can_pay(Operation::RotateKey(op.clone()))),
             Err(error) => {
                 tracing::error!(%error, "cannot rotate host and agent keys");
                 Vec::new()
@@ -203,15 +197,13 @@ impl Service {
     }
 
     async fn submit_operation(&self, (job, op): (BackgroundJob, Operation)) {
-        match self.parts.ledger.submit_own(&self.key, op) {
-            Ok(id) => {
-                self.parts.metrics.duties.count(job.as_str());
-                tracing::info!(job = job.as_str(), %id, "background job submitted a transaction");
-                self.parts.ledger.wait_own(&id).await;
-            }
-            Err(error) => {
-                tracing::info!(job = job.as_str(), %error, "transaction submission failed; will retry");
-            }
+        let on_signed = |id: TxId| {
+            self.parts.metrics.duties.count(job.as_str());
+            tracing::info!(job = job.as_str(), %id, "background job is submitting a transaction");
+        };
+        // The schedulers read the result from the ledger state.
+        if let Err(error) = self.parts.ledger.wallet().execute(op, on_signed).await {
+            tracing::info!(job = job.as_str(), %error, "transaction submission failed; will retry");
         }
     }
 
@@ -259,12 +251,11 @@ fn unreadable(error: &StateError) {
     tracing::error!(%error, "cannot read the ledger");
 }
 
-/// Reads sector attestations from the ledger, and checks whether the account of `key` can pay for one.
+/// Reads sector attestations from the ledger, and checks whether the node's account can pay for one.
 struct View<'a> {
     ledger: &'a LedgerHandle,
     sectors: &'a SectorHandle,
     absences: &'a Absences,
-    key: &'a SecretKey,
 }
 
 impl AttestationView for View<'_> {
@@ -281,6 +272,6 @@ impl AttestationView for View<'_> {
     }
 
     fn can_pay(&self, anchor: &AttestSector) -> bool {
-        self.ledger.can_pay(self.key, Operation::AttestSector(anchor.clone()))
+        self.ledger.wallet().can_pay(Operation::AttestSector(anchor.clone()))
     }
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus, account_of};
+use mesh30k_chain::{LedgerHandle, SponsorAnswer, SponsorRequest, TxMessage, TxStatus};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
@@ -27,8 +27,7 @@ use mesh30k_ledger::operation::{ChangeAddresses, Operation, RegisterHost};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, NodeId, Region, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentClass, Capabilities, Hash, NodeId, Region};
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use tokio_util::sync::CancellationToken;
@@ -49,10 +48,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Interval at which a registered node checks that its ledger record is up to date.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Validity period of a registration transaction.
-const VALIDITY_MS: u64 = 30_000;
-/// Maximum registration fee. The sponsoring validator pays it.
-const FEE_LIMIT: Uftns = Uftns::ftns(1);
 
 /// The information that a host registers on the ledger.
 #[derive(Clone, Debug)]
@@ -192,7 +187,7 @@ impl Registrar {
     }
 
     fn account(&self) -> AccountId {
-        account_of(&self.identity)
+        self.ledger.wallet().account()
     }
 
     fn registration(&self) -> Result<Registration, StateError> {
@@ -245,22 +240,22 @@ impl Registrar {
     }
 
     /// Submits an operation and waits for its result. A validator pays its own fee. Any other node asks the validators
-    /// in turn to pay the fee for it.
+    /// in turn to pay the fee for it. Submits nothing if the record has changed since `registration` was read.
     async fn submit_operation(&mut self, registration: Registration, op: Operation) -> Result<(), String> {
-        let nonce = registration.nonce;
-        let transaction = |ledger: &LedgerHandle, account| {
-            let valid_until = TimeMs(clock::wall_ms().saturating_add(VALIDITY_MS));
-            Transaction::new(&ledger.context(), account, nonce, valid_until, FEE_LIMIT, op)
-        };
-        let (account, key) = (self.account(), self.identity.account());
+        // `op` is correct only for `registration`, so it must never be signed again with a later nonce. An earlier
+        // attempt, even one from before a restart, has either used a lower nonce by now or competes for this one.
+        let turn = self.ledger.wallet().reserve_turn(FINAL_TIMEOUT).await.map_err(|error| error.to_string())?;
+        let registration = Registration { nonce: turn.nonce(), ..registration };
+        if self.registration().map_err(|error| error.to_string())? != registration {
+            return Ok(());
+        }
         let id = if self.ledger.chain_status().is_validator {
-            let tx = transaction(&self.ledger, account);
-            self.ledger.submit(tx.sign(&[&key])).map_err(|error| error.to_string())?
+            self.ledger.submit(turn.sign(op, None)).map_err(|error| error.to_string())?
         } else {
             let (peer, sponsor) = self.next_sponsor().ok_or("no validator is connected yet")?;
-            let solution = self.work.solution(&self.ledger, account, nonce).await?;
-            let tx = Transaction { sponsor: Some(sponsor), ..transaction(&self.ledger, account) };
-            self.ask(peer, SponsorRequest { signed: Box::new(tx.sign(&[&key])), solution }).await?
+            let account = self.account();
+            let solution = self.work.solution(&self.ledger, account, turn.nonce()).await?;
+            self.ask(peer, SponsorRequest { signed: Box::new(turn.sign(op, Some(sponsor))), solution }).await?
         };
         match self.settled(registration, &id).await.map_err(|error| error.to_string())? {
             None => Ok(()),

@@ -1,7 +1,7 @@
 //! Registry queries: agent search, and statistics per cluster, per sector or for the whole mesh.
 
 use mesh30k_api::mesh::{FoundRow, StatisticsRow};
-use mesh30k_ledger::types::{ClusterId, Scope};
+use mesh30k_ledger::types::{AccountId, ClusterId, Scope};
 use mesh30k_membership_core::registry::{Query, Record, Summary};
 
 use super::handle::MeshHandle;
@@ -20,7 +20,9 @@ pub enum StatisticsBy {
 impl MeshHandle {
     /// Returns the agents that match `query`, best first.
     pub async fn found(&self, query: &Query) -> Vec<FoundRow> {
-        self.find(query).await.iter().map(|record| found_row(record)).collect()
+        let (records, roster) = (self.find(query).await, self.roster());
+        let owner = |record: &Record| roster.nodes.get(&record.host).map(|node| node.record.account);
+        records.iter().filter_map(|record| Some(found_row(record, owner(record)?))).collect()
     }
 
     /// Returns statistics for all known sectors, in tree order.
@@ -47,10 +49,11 @@ impl MeshHandle {
     }
 }
 
-fn found_row(record: &Record) -> FoundRow {
+fn found_row(record: &Record, owner: AccountId) -> FoundRow {
     FoundRow {
         agent: record.agent,
         name: record.name,
+        owner,
         class: record.class,
         host: record.host,
         cluster: record.cluster,

@@ -5,6 +5,7 @@ use prometheus::{
     Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
+use super::blobs::BlobMetrics;
 use super::duties::BackgroundJobMetrics;
 use super::health::HealthMetrics;
 use super::misbehaviour::MisbehaviourMetrics;
@@ -84,6 +85,7 @@ pub struct Metrics {
     /// Background job metrics.
     pub duties: BackgroundJobMetrics,
     pub health: HealthMetrics,
+    pub blobs: BlobMetrics,
     /// Number of connected peers.
     pub peers: IntGauge,
     /// Number of agents hosted by this node.
@@ -131,16 +133,13 @@ impl Metrics {
             due_failed: counter(r, "mesh30k_ledger_due_failed_total", "Failed scheduled ledger actions (a bug).")?,
             pool_transactions: gauge(r, "mesh30k_ledger_mempool_transactions", "Transactions in the mempool.")?,
             evidence_kept: gauge(r, "mesh30k_evidence_stored", "Stored pieces of evidence against validators.")?,
-            evidence_unsettled: gauge(
-                r,
-                "mesh30k_evidence_unsettled",
-                "Stored evidence whose offender the ledger has not penalised yet.",
-            )?,
+            evidence_unsettled: gauge(r, "mesh30k_evidence_unsettled", "Stored evidence without a penalty yet.")?,
             evidence_submitted: counter(r, "mesh30k_evidence_submitted_total", "Evidence sent to the ledger.")?,
             conduct: MisbehaviourMetrics::new(r)?,
             sync_chunks_served: counter(r, "mesh30k_sync_chunks_served_total", "Snapshot chunks served to peers.")?,
             duties: BackgroundJobMetrics::new(r)?,
             health: HealthMetrics::new(r)?,
+            blobs: BlobMetrics::new(r)?,
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
             agents: gauge(r, "mesh30k_agents_hosted", "Agents hosted by this node.")?,
             cascades: counter(r, "mesh30k_arrival_cascades_total", "Events this node orchestrated.")?,

@@ -1,11 +1,13 @@
 //! Telemetry: logs and Prometheus metrics.
 
+mod blobs;
 mod duties;
 mod health;
 mod logs;
 mod metrics;
 mod misbehaviour;
 
+pub use blobs::BlobMetrics;
 pub use duties::BackgroundJobMetrics;
 pub use health::HealthMetrics;
 pub use logs::{LogError, LogFormat, LogSettings, init, subscriber};

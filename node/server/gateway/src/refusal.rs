@@ -21,6 +21,11 @@ impl GatewayError {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
+    /// Returns an error for a failure of the gateway itself.
+    pub(crate) fn internal(message: impl ToString) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
+    }
+
     /// Returns an error for a valid request whose work failed.
     pub(crate) fn failed(reason: String) -> Self {
         Self::new(StatusCode::BAD_GATEWAY, reason)

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use mesh30k_api::earnings::{Earnings, PaidWork};
 use mesh30k_chain::LedgerHandle;
-use mesh30k_ledger::features::escrow::{Claimed, TaskReport};
-use mesh30k_ledger::features::pricing::Price;
-use mesh30k_ledger::operation::{ClaimRuled, Effect, Operation, PartReleased};
-use mesh30k_ledger::outcome::{DueEvent, Outcome};
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::operation::{Effect, Operation, PartReleased};
+use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Height, NodeId};
@@ -60,33 +59,14 @@ fn sum(ledger: &LedgerHandle, node: NodeId, tally: &mut Tally, budget: usize) ->
 fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Option<BlockPay>, StateError> {
     let stored = ledger.store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
     let Some(stored) = stored else { return Ok(None) };
-    let (mut work, mut claims) = (PaidWork::default(), Vec::new());
-    let mut count = |&TaskReport { host, energy_mj, carbon_ug, .. }: &TaskReport, price: &Price| {
-        if host == node {
-            work = work.plus(PaidWork { parts: 1, income_uftns: price.payout().0, energy_mj, carbon_ug });
-        }
-    };
+    let mut work = PaidWork::default();
     for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
-        let Outcome::Executed { effect, .. } = outcome else { continue };
-        match (&signed.tx.op, effect) {
-            (Operation::EscrowRelease(release), Effect::PartReleased(PartReleased { price, .. })) => {
-                count(&release.receipt.report, price);
-            }
-            (_, Effect::ClaimRuled(ClaimRuled { escrow, part, price: Some(price), .. })) => {
-                claims.push((escrow, *part, price));
-            }
-            _ => {}
-        }
-    }
-    for event in &stored.due {
-        if let DueEvent::ClaimPaid { escrow, part, price: Some(price), .. } = event {
-            claims.push((escrow, *part, price));
-        }
-    }
-    for (escrow, part, price) in claims {
-        let claim = ledger.read(|state| query::claim(state, escrow, part))?;
-        if let Some(Claimed::Part(report)) = claim.map(|claim| claim.claimed) {
-            count(&report, price);
+        if let Operation::EscrowRelease(release) = &signed.tx.op
+            && let Outcome::Executed { effect: Effect::PartReleased(PartReleased { price, .. }), .. } = outcome
+            && release.receipt.report.host == node
+        {
+            let TaskReport { energy_mj, carbon_ug, .. } = release.receipt.report;
+            work = work.plus(PaidWork { parts: 1, income_uftns: price.payout().0, energy_mj, carbon_ug });
         }
     }
     Ok(Some(BlockPay { time: stored.block.header.time, transactions: stored.block.transactions.len(), work }))

@@ -4,7 +4,6 @@
 mod late;
 mod missed;
 mod no_work;
-mod task;
 mod transaction;
 mod unpaid;
 mod vote;
@@ -27,7 +26,6 @@ pub(super) fn routes() -> Routes {
         .get("/v1/why/unpaid", unpaid::answer, "Explain why this node was not paid")
         .get("/v1/why/late", late::answer, "Explain why agents missed T")
         .get("/v1/why/vote", vote::answer, "Explain whether a vote was counted")
-        .get("/v1/why/task/{id}", task::answer, "Explain why a task is waiting")
         .get("/v1/why/transaction/{id}", transaction::answer, "Explain a transaction's status")
 }
 

@@ -89,7 +89,7 @@ pub(super) async fn answer(
         Some((agent, _)) => conviction(member, *agent).await,
         None => None,
     };
-    let (is_disabled, done) = (!member.tasks.is_enabled(), member.tasks.done_here().len());
+    let (is_disabled, done) = (!member.tasks.is_enabled(), member.tasks.hosted().len());
     explain(&mut why, &Facts { is_disabled, agents, conviction, best, done, offered, was_work_paid_today });
     Ok(Json(why))
 }
@@ -157,8 +157,8 @@ fn explain(why: &mut Explanation, facts: &Facts) {
         let paid = if facts.was_work_paid_today { "Work was paid in the mesh today. " } else { "" };
         why.fact(format!("{paid}Open tasks and orders currently hold {}.", facts.offered), None);
     } else {
-        let text = "There is no demand: the mesh has no open tasks. Try running one yourself.";
-        why.cause(text, Some("mesh30k task run hello --key KEY"));
+        let text = "There is no demand: the mesh has no open tasks. Try running one from another node.";
+        why.cause(text, Some("mesh30k task run --help"));
     }
     let Some(Rank { agent, competitors, quicker, cheaper }) = &facts.best else { return };
     let text = format!(

@@ -1,6 +1,11 @@
-//! Task scheduling as sans-IO logic.
+//! The logic of tasks, without I/O.
 //!
-//! - [`placement`] chooses the agents for the parts of a task from a snapshot of the registry.
+//! - [`spec`] and [`status`]: a task as a client submits it, and as the client sees it afterwards.
+//! - [`record`]: the stored state machine of a task.
+//! - [`placement`] ranks the agents in the registry, and [`schedule`] assigns parts to the best of them.
+//!   [`failures`] limits how often a part is tried.
+//! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
+//! - [`trust`] decides which parts a requester runs again, and [`credit`] limits a host's unpaid work.
 //! - [`attached`] is the work queue of an attached agent. A program takes an offer under a lease, renews the lease while
 //!   it works, and ends it with a result. Each offer has exactly one outcome.
 //!
@@ -18,4 +23,13 @@
 #![cfg_attr(not(test), deny(clippy::arithmetic_side_effects, clippy::indexing_slicing))]
 
 pub mod attached;
+pub mod credit;
+pub mod failures;
+pub mod funds;
+pub mod order;
 pub mod placement;
+pub mod record;
+pub mod schedule;
+pub mod spec;
+pub mod status;
+pub mod trust;

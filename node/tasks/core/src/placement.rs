@@ -1,22 +1,20 @@
-//! Task placement: selects the agents that run a task's parts.
+//! Placement, first step: ranks the agents in the registry that may run a task.
 //!
-//! Agents are ranked by predicted finish time. The requester can also give weight to price and carbon intensity.
-//! Placement is deterministic, so two nodes with the same registry view make the same choice.
+//! Agents are ranked by their expected response time. The requester can also give weight to price and carbon intensity.
+//! The best of them become the candidates of the task's [`crate::schedule::Scheduler`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, Region, Scope};
-use mesh30k_membership_core::agent_state::EnergySource;
-use mesh30k_membership_core::freeze::ActiveFreezes;
+use mesh30k_ledger::types::{AgentClass, NodeId, Region, Scope};
+use mesh30k_membership_core::agent_state::{AgentState, EnergySource};
+use mesh30k_membership_core::freeze::{ActiveFreezes, Frozen};
 use mesh30k_membership_core::health::{HealthView, Restricted};
-use mesh30k_membership_core::impedance::Impedance;
 use mesh30k_membership_core::registry::{Capabilities, Query, Record, RegistryView, SortKey};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::time::MeshTimeUs;
 
 const PPM: u128 = 1_000_000;
-/// Maximum number of parts in one request.
-pub const MAX_PARTS: usize = 10_000;
 
 /// The constraints and preferences for placing a task.
 #[derive(Clone, Debug, Default)]
@@ -27,18 +25,14 @@ pub struct PlacementRequest {
     pub class: Option<AgentClass>,
     /// Required agent name.
     pub name: Option<AgentName>,
-    /// Number of parts. Each part goes to a different agent if enough agents are eligible.
-    pub parts: usize,
-    /// Maximum price per unit of work.
-    pub max_price_uftns: Option<u64>,
+    /// The nodes whose agents match. If `None`, all nodes match.
+    pub hosts: Option<BTreeSet<NodeId>>,
     /// Weight of price relative to finish time, in ppm. At 1,000,000, doubling the price lowers an agent's rank as much
     /// as doubling its finish time. At 0, price is ignored.
     pub price_weight_ppm: u32,
     /// Weight of carbon intensity relative to finish time, in ppm, on the same scale as the price weight. 0 ignores
     /// carbon.
     pub carbon_weight_ppm: u32,
-    /// Agents to exclude, because they already failed this task or will verify it.
-    pub exclude: BTreeSet<AgentId>,
 }
 
 /// Carbon intensity of the grid by region, in grams of CO2 equivalent per kWh.
@@ -50,40 +44,17 @@ pub struct CarbonTable {
     pub default_g_per_kwh: u32,
 }
 
-/// The agent selected for one part of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Choice {
-    pub agent: AgentId,
-    pub host: NodeId,
-    /// The agent's price per unit of work.
-    pub price_uftns: u64,
-}
-
-/// The reason why a task could not be placed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+/// The reason why no agent may run a task.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// No agent is eligible. An eligible agent matches the request, is active, is not frozen, and is within the price
-    /// limit.
-    #[error(
-        "no agent fits: {able} match the request, {active} of them are active, {unfrozen} of those are not \
-         frozen, and none is within the limits"
-    )]
-    NoEligibleAgent {
-        /// Number of agents with the required capabilities and class.
-        able: usize,
-        active: usize,
-        unfrozen: usize,
-    },
+    #[error("no matching agent is active ({matching} match, but are offline or quarantined)")]
+    NoActiveAgent { matching: usize },
+    /// Every active agent that matches is frozen. This is the freeze of one of them.
+    #[error("{} is frozen until {}: {}", .0.scope, .0.until, .0.reason)]
+    Frozen(Frozen),
     /// Circuit breakers block all matching agents, or the operating mode forbids the task.
     #[error(transparent)]
     Restricted(#[from] Restricted),
-    /// The number of parts is zero or exceeds the limit.
-    #[error("{parts} parts requested; the number must be between 1 and {limit}")]
-    Parts {
-        parts: usize,
-        /// The limit, [`MAX_PARTS`].
-        limit: usize,
-    },
 }
 
 impl CarbonTable {
@@ -103,40 +74,15 @@ impl CarbonTable {
     }
 }
 
-struct Bid<'a> {
-    record: &'a Record,
-    carbon_g_per_kwh: u32,
-    placed: u32,
-}
-
-impl Bid<'_> {
-    /// Returns the predicted time until the agent would finish an additional part. This is the agent's impedance
-    /// (expected time until ready) plus the processing time of the parts already placed on it. Those parts also count
-    /// towards its queue depth in the impedance.
-    fn finish_us(&self) -> u64 {
-        let impedance = Impedance {
-            queue_depth: self.record.impedance.queue_depth.saturating_add(self.placed),
-            ..self.record.impedance
-        };
-        let before = impedance.processing_p50_us.saturating_mul(u64::from(self.placed));
-        impedance.z_us().saturating_add(before)
-    }
-
-    /// Returns the agent's ranking cost. Lower is better. The base cost is the predicted finish time divided by the
-    /// agent's reliability. It increases with drift (change in the agent's latency over time). It also increases if the
-    /// agent's price or carbon intensity is above the lowest available.
-    fn cost(&self, request: &PlacementRequest, cheapest_uftns: u64, greenest_g_per_kwh: u32) -> u128 {
-        let price = excess_ppm(self.record.price_uftns, cheapest_uftns);
-        let carbon = excess_ppm(u64::from(self.carbon_g_per_kwh), u64::from(greenest_g_per_kwh));
-        let weighted = price
-            .saturating_mul(u128::from(request.price_weight_ppm))
-            .saturating_add(carbon.saturating_mul(u128::from(request.carbon_weight_ppm)))
-            / PPM;
-        // Cap the drift penalty at 100 %, because one latency outlier can make the drift arbitrarily large.
-        let weighted = weighted.saturating_add(u128::from(self.record.drift_ppm).min(PPM));
-        let cost = u128::from(self.finish_us().max(1)).saturating_mul(PPM.saturating_add(weighted));
-        cost.saturating_mul(PPM).checked_div(u128::from(self.record.reliability_ppm)).unwrap_or(u128::MAX)
-    }
+/// Returns an agent's ranking cost. Lower is better.
+///
+/// The base cost is the agent's impedance (expected time until ready) divided by its reliability. It increases with drift
+/// (change in the agent's latency over time), and with `penalty_ppm`.
+fn cost(record: &Record, penalty_ppm: u128) -> u128 {
+    // Cap the drift penalty at 100 %, because one latency outlier can make the drift arbitrarily large.
+    let penalty_ppm = penalty_ppm.saturating_add(u128::from(record.drift_ppm).min(PPM));
+    let cost = u128::from(record.z_us.max(1)).saturating_mul(PPM.saturating_add(penalty_ppm));
+    cost.saturating_mul(PPM).checked_div(u128::from(record.reliability_ppm)).unwrap_or(u128::MAX)
 }
 
 /// Returns the relative difference `(value - least) / least`, in ppm. If `least` is zero, the divisor is 1.
@@ -145,71 +91,50 @@ fn excess_ppm(value: u64, least: u64) -> u128 {
     excess.checked_div(u128::from(least.max(1))).unwrap_or(0)
 }
 
-/// Selects an agent for each part, best first.
+/// A node's current view of the mesh.
+#[derive(Clone, Copy)]
+pub struct MeshView<'a> {
+    pub registry: &'a RegistryView,
+    pub freezes: &'a ActiveFreezes,
+    pub health: &'a HealthView,
+    pub carbon: &'a CarbonTable,
+    pub now: MeshTimeUs,
+}
+
+/// Returns the agents that match the request and may work, best first. The list is never empty.
 ///
-/// No agent gets a second part until every eligible agent has one. Ties go to the host with fewer parts, then to the
-/// lower agent id.
+/// Slow agents and agents on hosts that are reported as down are returned only if there are no others. `sample` is a
+/// random number that decides whether the request passes a half-open circuit breaker.
 ///
 /// # Errors
-/// Returns a [`PlacementError`] if the number of parts is invalid or no agent is eligible.
-pub fn place(
-    view: &RegistryView,
-    frozen: &ActiveFreezes,
-    carbon: &CarbonTable,
-    request: &PlacementRequest,
-    now: MeshTimeUs,
-) -> Result<Vec<Choice>, PlacementError> {
-    if request.parts == 0 || request.parts > MAX_PARTS {
-        return Err(PlacementError::Parts { parts: request.parts, limit: MAX_PARTS });
+/// Returns the first condition that left no agent.
+pub fn rank(mesh: MeshView<'_>, request: &PlacementRequest, sample: u64) -> Result<Vec<Arc<Record>>, PlacementError> {
+    let MeshView { registry, freezes, health, carbon, now } = mesh;
+    let mut agents = matching(registry, request, now);
+    let no_active_agent = PlacementError::NoActiveAgent { matching: agents.len() };
+    let is_working = |state| matches!(state, AgentState::Active | AgentState::Frozen);
+    agents.retain(|record| registry.state(record.agent, now).is_some_and(is_working));
+    keep(&mut agents, |record| freezes.why(record.agent, record.cluster, now).map(PlacementError::Frozen))?;
+    agents.retain(|record| registry.state(record.agent, now) == Some(AgentState::Active));
+    keep(&mut agents, |record| health.route(Scope::Cluster(record.cluster), sample).err().map(Into::into))?;
+    let is_avoided = |record: &Arc<Record>| health.avoids(record.cluster.sector, record.host, record.agent);
+    if !agents.iter().all(is_avoided) {
+        agents.retain(|record| !is_avoided(record));
     }
-    let able = able(view, request, now);
-    let active: Vec<_> = able
-        .iter()
-        .filter(|record| {
-            view.state(record.agent, now) == Some(mesh30k_membership_core::agent_state::AgentState::Active)
-        })
-        .collect();
-    let unfrozen: Vec<_> = active.iter().filter(|r| !frozen.is_frozen(r.agent, r.cluster, now)).collect();
-    let mut bids: Vec<Bid<'_>> = unfrozen
-        .iter()
-        .map(|record| Bid { record, carbon_g_per_kwh: carbon.g_per_kwh(record.region, record.energy), placed: 0 })
-        .filter(|bid| request.max_price_uftns.is_none_or(|max| bid.record.price_uftns <= max))
-        .collect();
-    if bids.is_empty() {
-        return Err(PlacementError::NoEligibleAgent {
-            able: able.len(),
-            active: active.len(),
-            unfrozen: unfrozen.len(),
-        });
-    }
-    Ok(assign(&mut bids, request))
+    let g_per_kwh = |record: &Record| u64::from(carbon.g_per_kwh(record.region, record.energy));
+    let cheapest = agents.iter().map(|record| record.price_uftns).min().ok_or(no_active_agent)?;
+    let greenest = agents.iter().map(|record| g_per_kwh(record)).min().unwrap_or(0);
+    agents.sort_by_cached_key(|record| {
+        let price = excess_ppm(record.price_uftns, cheapest).saturating_mul(request.price_weight_ppm.into());
+        let carbon = excess_ppm(g_per_kwh(record), greenest).saturating_mul(request.carbon_weight_ppm.into());
+        (cost(record, price.saturating_add(carbon) / PPM), record.agent)
+    });
+    Ok(agents)
 }
 
-/// Calls `place`, excluding agents that are blocked by an open circuit breaker. Slow agents and agents on hosts
-/// reported as down are used only if no other agent is eligible.
-pub fn place_around(
-    view: &RegistryView,
-    (health, lot): (&HealthView, u64),
-    request: &PlacementRequest,
-    place: impl Fn(&PlacementRequest) -> Result<Vec<Choice>, PlacementError>,
-) -> Result<Vec<Choice>, PlacementError> {
-    let route = |record: &Record| health.route(Scope::Cluster(record.cluster), lot);
-    let without = |is_out: &dyn Fn(&Record) -> bool| {
-        let out = view.sectors().flat_map(|sector| sector.iter()).filter(|record| is_out(record));
-        let mut request = request.clone();
-        request.exclude.extend(out.map(|record| record.agent));
-        place(&request)
-    };
-    without(&|record| route(record).is_err() || health.avoids(record.cluster.sector, record.host, record.agent))
-        .or_else(|_| without(&|record| route(record).is_err()))
-        .or_else(|nobody| {
-            // If a breaker caused the failure, report that breaker.
-            place(request)?.iter().filter_map(|choice| view.get(choice.agent)).try_for_each(|record| route(record))?;
-            Err(nobody)
-        })
-}
-
-fn able(view: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec<std::sync::Arc<Record>> {
+/// Returns the agents that match the request, whatever their state.
+#[must_use]
+pub fn matching(registry: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec<Arc<Record>> {
     let query = Query {
         capabilities: request.capabilities,
         class: request.class,
@@ -218,42 +143,21 @@ fn able(view: &RegistryView, request: &PlacementRequest, now: MeshTimeUs) -> Vec
         order: SortKey::Score,
         ..Query::default()
     };
-    view.find_where(&query, now, |record| {
-        !request.exclude.contains(&record.agent)
+    registry.find_where(&query, now, |record| {
+        request.hosts.as_ref().is_none_or(|hosts| hosts.contains(&record.host))
             && (request.name.is_none() || request.name == record.name)
             && (request.class.is_some() || record.class != AgentClass::F)
     })
 }
 
-/// Assigns parts in rounds. Each round gives every agent one more part, in order of cost.
-fn assign(bids: &mut [Bid<'_>], request: &PlacementRequest) -> Vec<Choice> {
-    let cheapest = bids.iter().map(|bid| bid.record.price_uftns).min().unwrap_or(0);
-    let greenest = bids.iter().map(|bid| bid.carbon_g_per_kwh).min().unwrap_or(0);
-    let mut on_host: BTreeMap<NodeId, u32> = BTreeMap::new();
-    let mut choices = Vec::with_capacity(request.parts);
-    while choices.len() < request.parts && !bids.is_empty() {
-        let mut queue: BTreeSet<(u128, u32, AgentId, usize)> = bids
-            .iter()
-            .enumerate()
-            .map(|(at, bid)| (bid.cost(request, cheapest, greenest), 0, bid.record.agent, at))
-            .collect();
-        while choices.len() < request.parts
-            && let Some((cost, assumed, agent, at)) = queue.pop_first()
-        {
-            let Some(bid) = bids.get_mut(at) else { break };
-            let parts = on_host.entry(bid.record.host).or_insert(0);
-            if *parts > assumed {
-                // Ties go to the host with fewer parts, and this host has received parts since the entry was queued.
-                // Requeue the entry with the current count.
-                queue.insert((cost, *parts, agent, at));
-                continue;
-            }
-            *parts = parts.saturating_add(1);
-            choices.push(Choice { agent, host: bid.record.host, price_uftns: bid.record.price_uftns });
-            bid.placed = bid.placed.saturating_add(1);
-        }
-    }
-    choices
+/// Removes the agents that have an obstacle. If that removes the last agent, returns its obstacle.
+fn keep(
+    agents: &mut Vec<Arc<Record>>,
+    obstacle: impl Fn(&Record) -> Option<PlacementError>,
+) -> Result<(), PlacementError> {
+    let mut last = None;
+    agents.retain(|record| obstacle(record).map(|found| last = Some(found)).is_none());
+    last.filter(|_| agents.is_empty()).map_or(Ok(()), Err)
 }
 
 #[cfg(test)]

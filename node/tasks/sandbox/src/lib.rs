@@ -1,41 +1,49 @@
-//! A metered WebAssembly sandbox for untrusted code.
+//! A deterministic, metered sandbox for WASI preview 1 commands.
 //!
-//! Hosts run tasks submitted by other users, so each task must be isolated, bounded and verifiable. The running module
-//! (the guest) can access only its input, its own memory and the [`HostFunction`]s that it was granted. There is no
-//! WASI.
+//! Hosts run programs for strangers, and requesters verify results by running them again. So a run must be isolated and
+//! bounded, and the same [`Job`](mesh30k_types::job::Job) must give the same output and fuel on every host.
 //!
-//! - [`TaskEngine`] is the sandbox interface, and [`WasmiEngine`] implements it. Its calls block.
-//! - [`Runner`] is the async front end. It runs each [`Job`] on a blocking thread, limits concurrency, queues by
-//!   priority, and rejects jobs when the queue is full.
-//! - [`Limits`] bounds a task's fuel, memory, wall time and output size. [`Cancel`] stops a task early.
-//! - A task ends with an [`Execution`] or an [`ExecutionError`].
-//! - [`energy`] measures or estimates the energy that a task used.
+//! [`Sandbox::run`] does the following:
 //!
-//! Cost is measured in fuel, where one unit is about one instruction. For a given engine version, a task's output and
-//! fuel are the same on every machine, so another host can re-execute the task and compare the results.
+//! 1. If the module is not in the cache, a compiler process translates it to machine code with wasmtime.
+//! 2. The run waits for a slot in a priority queue.
+//! 3. A new [`worker`] process opens the job's files, confines itself and runs the program. It pauses when the
+//!    [`FuelMeter`] has no more fuel to give.
+//! 4. The worker sends the output archive through a pipe. The sandbox checks it and writes it to a file.
+//!
+//! **Isolation** has two layers. WebAssembly confines the program to its memory and a virtual file system. If it
+//! escapes through a bug in the compiler, it controls a process that cannot open a file, a socket or another process.
+//! For that reason the sandbox trusts nothing that a worker sends.
+//!
+//! **Determinism** needs our own WASI implementation, because the usual one exposes the host's clock, randomness and
+//! directory order. Whatever still depends on the host, such as a timeout or a stack overflow, is a [`SandboxError`]
+//! and never a result.
+//!
+//! [`energy`] measures or estimates the energy that a run used.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod aggregate;
 mod cache;
+mod compiler;
 pub mod energy;
-mod engine;
 mod error;
-mod host;
-mod limits;
+mod header;
+mod launcher;
 mod meter;
-mod outcome;
+mod output;
+mod process;
+pub mod programs;
+mod protocol;
 mod queue;
-mod runner;
-mod wasmi_engine;
+mod run;
+mod sandbox;
+mod slots;
+mod wasi;
+mod watchdog;
+pub mod worker;
 
-pub use aggregate::{AggregateError, Authority, CarbonAggregate};
-pub use engine::{Cancel, Request, TaskEngine};
-pub use error::ExecutionError;
-pub use host::HostFunction;
-pub use limits::Limits;
-pub use outcome::{Execution, Exit};
-pub use runner::{Job, Runner};
-pub use wasmi_engine::WasmiEngine;
-
-#[cfg(test)]
-mod tests;
+pub use error::SandboxError;
+pub use header::check_module_header;
+pub use meter::{FUEL_SLICE, FuelMeter};
+pub use output::archive_bytes_max;
+pub use run::{Execution, Run};
+pub use sandbox::{Load, Sandbox, SandboxSettings};

@@ -1,99 +1,90 @@
-//! Fuel metering. A guest receives its fuel in small portions (slices), so that it can be interrupted each time a slice
-//! runs out.
+//! Flow control for fuel. It lets a host run a job only as far as it has been paid for.
 
-use mesh30k_runtime::clock;
-use wasmi::{AsContextMut, Store, TypedFunc, TypedResumableCall, WasmParams, WasmResults};
+use tokio::sync::watch;
 
-use super::engine::Cancel;
-use super::host::Guest;
-use super::{ExecutionError, Limits};
+/// After this much fuel, a program's next function entry or loop iteration compares its fuel with its grant.
+pub const FUEL_SLICE: u64 = 10_000_000;
+/// The fuel between two progress reports of a worker.
+pub(crate) const PROGRESS_FUEL: u64 = 200_000_000;
 
-/// Amount of fuel per slice. Timeout and cancellation are checked between slices. A slice runs for a few milliseconds,
-/// even in a debug build on a busy machine.
-pub(super) const SLICE_FUEL: u64 = 1_000_000;
+/// The fuel that one run has been granted and has used. Clones share the same state.
+///
+/// A program pauses when it has used more than its grant, usually at most [`FUEL_SLICE`] more, and resumes when the
+/// grant is raised. Pauses do not affect its output or fuel.
+///
+/// The grant is not a strict bound. An operation such as `memory.fill` is charged as a whole, and a chain of returns
+/// passes no fuel check, so [`Self::used`] can jump further and a program can end above its grant. The sandbox stops a
+/// run whose CPU time is out of proportion to the fuel that it has reported.
+#[derive(Debug, Clone)]
+pub struct FuelMeter(watch::Sender<Reading>);
 
-/// Tracks the fuel and wall time of one task.
-pub(super) struct Meter<'a> {
-    limits: Limits,
-    /// Fuel not yet given to the wasmi store.
-    reserve: u64,
-    started_us: u64,
-    cancel: &'a Cancel,
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    granted: u64,
+    used: u64,
+    is_waiting: bool,
 }
 
-impl<'a> Meter<'a> {
-    /// Creates a meter and starts measuring wall time.
-    pub(super) fn start(limits: Limits, cancel: &'a Cancel) -> Self {
-        Self { limits, reserve: limits.fuel, started_us: clock::monotonic_us(), cancel }
+impl Reading {
+    const fn is_paused(&self) -> bool {
+        self.is_waiting && self.used > self.granted
+    }
+}
+
+impl FuelMeter {
+    /// Creates a meter that grants `granted` fuel.
+    #[must_use]
+    pub fn new(granted: u64) -> Self {
+        Self(watch::Sender::new(Reading { granted, used: 0, is_waiting: false }))
     }
 
-    pub(super) fn elapsed_us(&self) -> u64 {
-        clock::monotonic_us().saturating_sub(self.started_us)
+    /// Creates a meter that never pauses. The job's fuel limit still applies.
+    #[must_use]
+    pub fn unlimited() -> Self {
+        Self::new(u64::MAX)
     }
 
-    /// Returns the fuel used so far. This is the limit minus all unused fuel, both in `reserve` and in the store.
-    pub(super) fn used(&self, store: &Store<Guest>) -> u64 {
-        self.limits.fuel.saturating_sub(self.reserve).saturating_sub(store.get_fuel().unwrap_or(0))
+    /// Raises the grant to `total`. A lower value has no effect.
+    pub fn grant(&self, total: u64) {
+        self.0.send_modify(|reading| reading.granted = reading.granted.max(total));
     }
 
-    /// Gives the wasmi store its first slice of fuel.
-    pub(super) fn prime(&mut self, store: &mut Store<Guest>) -> Result<(), ExecutionError> {
-        self.refill(store, 1)
+    /// Returns the fuel used so far. It is exact while the program is paused and after it has ended.
+    #[must_use]
+    pub fn used(&self) -> u64 {
+        self.0.borrow().used
     }
 
-    /// Runs an exported function to completion, one fuel slice at a time.
-    pub(super) fn call<P: WasmParams, R: WasmResults>(
-        &mut self,
-        store: &mut Store<Guest>,
-        function: TypedFunc<P, R>,
-        params: P,
-    ) -> Result<R, ExecutionError> {
-        let mut call = function.call_resumable(store.as_context_mut(), params);
-        loop {
-            let paused = match call {
-                Ok(TypedResumableCall::Finished(result)) => return Ok(result),
-                Ok(TypedResumableCall::OutOfFuel(paused)) => paused,
-                Ok(TypedResumableCall::HostTrap(trap)) => return Err(self.explain(store, trap.host_error())),
-                Err(error) => return Err(self.explain(store, &error)),
-            };
-            self.check_clock()?;
-            self.refill(store, paused.required_fuel())?;
-            call = paused.resume(store.as_context_mut());
+    /// Returns whether the program waits for a grant of at least [`Self::used`].
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.0.borrow().is_paused()
+    }
+
+    /// Waits until the program is paused. If it never pauses again, this never returns.
+    pub async fn paused(&self) {
+        // The channel cannot close, because `self` is a sender.
+        drop(self.0.subscribe().wait_for(Reading::is_paused).await);
+    }
+
+    pub(crate) fn granted(&self) -> u64 {
+        self.0.borrow().granted
+    }
+
+    pub(crate) fn record(&self, used: u64) {
+        self.0.send_modify(|reading| reading.used = reading.used.max(used));
+    }
+
+    /// Reports the program as paused until the grant covers the fuel used.
+    pub(crate) async fn wait_for_grant(&self) {
+        struct Waiting<'a>(&'a FuelMeter);
+        impl Drop for Waiting<'_> {
+            fn drop(&mut self) {
+                self.0.0.send_modify(|reading| reading.is_waiting = false);
+            }
         }
-    }
-
-    /// Converts an engine error to an `ExecutionError`.
-    pub(super) fn explain(&self, store: &Store<Guest>, error: &wasmi::Error) -> ExecutionError {
-        if let Some(asked) = store.data().denied_bytes {
-            return ExecutionError::MemoryLimit { asked, limit: self.limits.memory_bytes };
-        }
-        match error.as_trap_code() {
-            Some(wasmi::TrapCode::OutOfFuel) => ExecutionError::OutOfFuel { limit: self.limits.fuel },
-            Some(code) => ExecutionError::Trap { reason: code.to_string() },
-            None => ExecutionError::Trap { reason: error.to_string() },
-        }
-    }
-
-    fn check_clock(&self) -> Result<(), ExecutionError> {
-        if self.cancel.is_cancelled() {
-            return Err(ExecutionError::Cancelled);
-        }
-        if self.elapsed_us() > self.limits.wall_ms.saturating_mul(1_000) {
-            return Err(ExecutionError::Timeout { limit_ms: self.limits.wall_ms });
-        }
-        Ok(())
-    }
-
-    /// Adds one slice of fuel to the store. Adds more if the next instruction, such as a large copy, needs more than
-    /// one slice.
-    fn refill(&mut self, store: &mut Store<Guest>, required: u64) -> Result<(), ExecutionError> {
-        let held = store.get_fuel().unwrap_or(0);
-        let missing = required.saturating_sub(held);
-        if self.reserve == 0 || missing > self.reserve {
-            return Err(ExecutionError::OutOfFuel { limit: self.limits.fuel });
-        }
-        let grant = missing.max(SLICE_FUEL).min(self.reserve);
-        self.reserve -= grant;
-        store.set_fuel(held.saturating_add(grant)).map_err(|error| ExecutionError::Engine { reason: error.to_string() })
+        let _waiting = Waiting(self);
+        self.0.send_modify(|reading| reading.is_waiting = true);
+        drop(self.0.subscribe().wait_for(|reading| !reading.is_paused()).await);
     }
 }

@@ -27,7 +27,8 @@ pub(super) enum Entered {
 
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
-    standing: SchedulingPriority,
+    /// `None` for a resumed task, which outranks all others.
+    standing: Option<SchedulingPriority>,
     since_ms: u64,
 }
 
@@ -55,7 +56,7 @@ impl Queue {
             self.running += 1;
             return Entered::Runs;
         }
-        let newcomer = Waiting { standing, since_ms: now_ms };
+        let newcomer = Waiting { standing: Some(standing), since_ms: now_ms };
         let mut displaced = None;
         if self.waiting.len() >= self.waiting_max {
             // Evict the newest of the tasks with the lowest priority.
@@ -67,10 +68,24 @@ impl Queue {
             self.waiting.remove(&ticket);
             displaced = Some(ticket);
         }
+        Entered::Waits { ticket: self.push(newcomer), displaced }
+    }
+
+    /// Submits a task that has already started. It runs before all new tasks, and is never refused or evicted, so the
+    /// caller must bound the number of such tasks.
+    pub(super) fn resume(&mut self, now_ms: u64) -> Entered {
+        if self.running < self.parallel {
+            self.running += 1;
+            return Entered::Runs;
+        }
+        Entered::Waits { ticket: self.push(Waiting { standing: None, since_ms: now_ms }), displaced: None }
+    }
+
+    fn push(&mut self, task: Waiting) -> Ticket {
         let ticket = Ticket(self.next);
         self.next = self.next.wrapping_add(1);
-        self.waiting.insert(ticket, newcomer);
-        Entered::Waits { ticket, displaced }
+        self.waiting.insert(ticket, task);
+        ticket
     }
 
     /// Releases the execution slot of a finished task. Returns the queued task to run next, if any.
@@ -87,6 +102,11 @@ impl Queue {
         }
     }
 
+    /// Returns the numbers of running and queued tasks.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.running, self.waiting.len())
+    }
+
     /// Removes a queued task.
     pub(super) fn withdraw(&mut self, ticket: Ticket) {
         self.waiting.remove(&ticket);
@@ -94,8 +114,9 @@ impl Queue {
 }
 
 fn priority(one: &Waiting, now_ms: u64) -> u64 {
+    let Some(standing) = one.standing else { return u64::MAX };
     let here_ms = now_ms.saturating_sub(one.since_ms);
-    priority_milli(&SchedulingPriority { waited_ms: one.standing.waited_ms.saturating_add(here_ms), ..one.standing })
+    priority_milli(&SchedulingPriority { waited_ms: standing.waited_ms.saturating_add(here_ms), ..standing })
 }
 
 #[cfg(test)]
@@ -145,6 +166,16 @@ mod tests {
         assert_eq!(queue.enter(0, of(Purpose::ProofOfWork)), Entered::Full);
         let Entered::Waits { displaced, .. } = queue.enter(0, of(Purpose::Education)) else { panic!() };
         assert_eq!(displaced, Some(later));
+    }
+
+    #[test]
+    fn resumed_task_enters_a_full_queue_and_runs_first() {
+        let mut queue = Queue::new(1, 1);
+        assert_eq!(queue.resume(0), Entered::Runs);
+        let new = waits(&mut queue, 0, Purpose::ClimateAdaptation);
+        let Entered::Waits { ticket, displaced: None } = queue.resume(0) else { panic!() };
+        assert_eq!(queue.enter(0, of(Purpose::ClimateAdaptation)), Entered::Full);
+        assert_eq!([queue.leave(0), queue.leave(0)], [Some(ticket), Some(new)]);
     }
 
     /// A queued task runs within an hour, even if high-priority tasks keep arriving.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
-use mesh30k_ledger::types::{AgentId, TimeMs};
+use mesh30k_ledger::types::{AccountId, AgentId, TimeMs};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::heartbeat::{AgentReport, MAX_DELAY_US};
 use mesh30k_runtime::clock;
@@ -19,7 +19,7 @@ const LOG_LINES_MAX: usize = 200;
 const LINE_CHARS_MAX: usize = 300;
 
 /// The persisted registration of an attached agent. It lets the program continue after a node restart.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct AttachedRegistration {
     pub(super) agent: AgentId,
     pub(super) token: TokenId,
@@ -58,11 +58,13 @@ impl Attachment {
         self.worker.record().work_us().unwrap_or((prior_us, prior_us))
     }
 
-    pub(super) fn row(&self, now_us: u64) -> AttachedRow {
+    pub(super) fn row(&self, now_us: u64, owner: AccountId) -> AttachedRow {
         let Declaration { name, skill, price_uftns, slots, energy, .. } = self.registration.declared;
         let record = self.worker.record();
         AttachedRow {
             name,
+            owner,
+            allow: self.registration.declared.allow.clone(),
             agent: self.registration.agent,
             skill,
             price_uftns,
@@ -79,8 +81,8 @@ impl Attachment {
 
     /// Fills in the agent's heartbeat report with its measured performance and its declared name, price and energy
     /// source.
-    pub(super) fn describe(&self, now_us: u64, report: &mut AgentReport) {
-        let (row, (p50_us, p95_us)) = (self.row(now_us), self.work_us());
+    pub(super) fn describe(&self, now_us: u64, owner: AccountId, report: &mut AgentReport) {
+        let (row, (p50_us, p95_us)) = (self.row(now_us, owner), self.work_us());
         report.impedance.processing_p50_us = p50_us.min(MAX_DELAY_US);
         report.impedance.processing_p95_us = p95_us.min(MAX_DELAY_US);
         report.impedance.queue_depth = row.queue_depth;

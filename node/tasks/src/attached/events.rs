@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mesh30k_arrival::{ArrivalHandle, EventWork, Program, Programs};
 use mesh30k_arrival_core::council::Absence;
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::{Offer, WorkError};
 use tokio::runtime::Handle;
@@ -33,6 +33,10 @@ impl Programs for EventPrograms {
         Some(Program { name, work_us: i64::try_from(p95_us).unwrap_or(i64::MAX) })
     }
 
+    fn allows(&self, agent: AgentId, caller: &AccountId) -> bool {
+        self.attached.allows(agent, caller)
+    }
+
     fn offer(&self, EventWork { participant, input, target_us, cue }: EventWork) -> Result<(), Absence> {
         let offered = self.attached.offer(participant.agent, Offer::of_event(participant.event, target_us, input));
         let mut pending =
@@ -40,7 +44,9 @@ impl Programs for EventPrograms {
         let (arrival, _entered) = (self.arrival.clone(), self.runtime.enter());
         spawn("event-work", async move {
             tokio::select! {
-                outcome = pending.outcome() => arrival.answer(participant, outcome.ok().map(|done| done.output)),
+                outcome = pending.outcome() => {
+                    arrival.answer(participant, outcome.ok().and_then(|done| String::from_utf8(done.output).ok()));
+                }
                 // Before the program has answered, a signal from the event can only mean that it was cancelled.
                 // Dropping the offer cancels the work.
                 _ = cue.wait() => {}

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use mesh30k_api::agents::{AttachedRow, LogRow};
 use mesh30k_api::work::{Job, SuperviseAnswer};
-use mesh30k_ledger::types::{AgentId, Capabilities};
+use mesh30k_ledger::types::{AccountId, AgentId, Capabilities};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_runtime::clock::{self, monotonic_us};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::roster::Roster;
-use mesh30k_tasks_core::attached::{Done, LeaseId, Offer, Usage, WorkError};
+use mesh30k_tasks_core::attached::{Done, INPUT_BYTES_MAX, LeaseId, Offer, Usage, WorkError};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -33,6 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Attached(Arc<Shared>);
 
 struct Shared {
+    /// The node's account.
+    owner: AccountId,
     agents: Mutex<BTreeMap<AgentId, Attachment>>,
     checkpoints: Checkpoints,
     /// The next lease id. It is initialised from the wall clock, so that ids are not reused after a restart.
@@ -55,22 +57,33 @@ struct Poll<'a> {
 }
 
 impl Attached {
-    pub(super) fn new(registrations: Vec<AttachedRegistration>, checkpoints: Checkpoints) -> Self {
+    pub(super) fn new(owner: AccountId, registrations: Vec<AttachedRegistration>, checkpoints: Checkpoints) -> Self {
         let agents = Mutex::new(
             registrations
                 .into_iter()
-                .filter_map(|registration| Some((registration.agent, resume(registration, &checkpoints)?)))
+                .filter_map(|registration| Some((registration.agent, resume(&registration, &checkpoints)?)))
                 .collect(),
         );
         let next_lease = AtomicU64::new(clock::wall_us().unsigned_abs());
-        Self(Arc::new(Shared { agents, checkpoints, next_lease, changes: watch::Sender::new(()) }))
+        Self(Arc::new(Shared { owner, agents, checkpoints, next_lease, changes: watch::Sender::new(()) }))
     }
 
-    /// Offers work to an agent without blocking.
+    /// Returns whether the agent's allowlist accepts `caller`. Returns `false` if the agent is not attached.
+    #[must_use]
+    pub fn allows(&self, agent: AgentId, caller: &AccountId) -> bool {
+        self.with(agent, |it| it.registration.declared.allow.allows(&self.0.owner, caller)).unwrap_or(false)
+    }
+
+    /// Offers work to an agent without blocking. Check [`Self::allows`] first.
     ///
     /// # Errors
-    /// Returns [`WorkError::Absent`] if the agent is unavailable, or [`WorkError::Busy`] if it is at capacity.
+    /// Returns [`WorkError::Absent`] if the agent is unavailable, [`WorkError::Busy`] if it is at capacity, or
+    /// [`WorkError::Failed`] if the input is too large.
     pub fn offer(&self, agent: AgentId, offer: Offer) -> Result<Pending, WorkError> {
+        if offer.input.len() > INPUT_BYTES_MAX {
+            let reason = format!("the input has {} bytes; the limit is {INPUT_BYTES_MAX}", offer.input.len());
+            return Err(WorkError::Failed { reason, retry: false, exit_code: None });
+        }
         // Refuse work until a lost agent checkpoint has been restored. Otherwise the program would run without its
         // state and then save incorrect state.
         self.0.checkpoints.content(agent).ok_or(WorkError::Absent)?;
@@ -129,7 +142,7 @@ impl Attached {
         &self,
         agent: AgentId,
         lease: LeaseId,
-        answer: Result<(String, Option<Usage>), WorkError>,
+        answer: Result<(Vec<u8>, Option<Usage>), WorkError>,
     ) -> Result<Offer, WorkError> {
         let said = match &answer {
             Ok((output, _)) => format!("done, {} bytes", output.len()),
@@ -160,7 +173,7 @@ impl Attached {
     /// agent with a different name.
     pub(crate) fn on_restored(&self, agent: AgentId) {
         self.agents().retain(|id, it| {
-            *id != agent || resume(it.registration, &self.0.checkpoints).map(|resumed| it.log = resumed.log).is_some()
+            *id != agent || resume(&it.registration, &self.0.checkpoints).map(|resumed| it.log = resumed.log).is_some()
         });
     }
 
@@ -208,12 +221,12 @@ impl Attached {
     /// Returns the status of an attached agent.
     #[must_use]
     pub fn row(&self, agent: AgentId) -> Option<AttachedRow> {
-        self.with(agent, |it| it.row(monotonic_us()))
+        self.with(agent, |it| it.row(monotonic_us(), self.0.owner))
     }
 
     #[must_use]
     pub fn rows(&self) -> Vec<AttachedRow> {
-        self.agents().values().map(|it| it.row(monotonic_us())).collect()
+        self.agents().values().map(|it| it.row(monotonic_us(), self.0.owner)).collect()
     }
 
     /// Returns the most recent lines of an agent's log.
@@ -229,7 +242,7 @@ impl Attached {
         for report in reports {
             if roster.agents.get(&report.agent).is_some_and(|it| it.capabilities.contains(Capabilities::ATTACHED))
                 && self
-                    .with(report.agent, |it| it.describe(monotonic_us(), report))
+                    .with(report.agent, |it| it.describe(monotonic_us(), self.0.owner, report))
                     .and(self.0.checkpoints.content(report.agent))
                     .is_none()
             {
@@ -239,7 +252,7 @@ impl Attached {
     }
 
     pub(super) fn registrations(&self) -> Vec<AttachedRegistration> {
-        self.agents().values().map(|it| it.registration).collect()
+        self.agents().values().map(|it| it.registration.clone()).collect()
     }
 
     /// Replaces the set of attached agents. New agents count as connected, because their programs are about to poll.
@@ -248,7 +261,7 @@ impl Attached {
         agents.retain(|_, it| registrations.iter().any(|registration| registration.token == it.registration.token));
         for registration in registrations {
             if let Entry::Vacant(free) = agents.entry(registration.agent)
-                && let Some(attachment) = resume(*registration, &self.0.checkpoints)
+                && let Some(attachment) = resume(registration, &self.0.checkpoints)
             {
                 free.insert(attachment).worker.on_heard(monotonic_us());
             }
@@ -273,11 +286,11 @@ impl Attached {
 ///
 /// Returns `None` if the checkpoint has a different agent name. This happens if the registration was restored from a
 /// backup after the agent id was reassigned.
-fn resume(registration: AttachedRegistration, checkpoints: &Checkpoints) -> Option<Attachment> {
+fn resume(registration: &AttachedRegistration, checkpoints: &Checkpoints) -> Option<Attachment> {
     let kept = checkpoints.content(registration.agent).unwrap_or_default();
     kept.name
         .is_none_or(|name| name == registration.declared.name)
-        .then(|| Attachment::new(registration, kept.log.clone().into()))
+        .then(|| Attachment::new(registration.clone(), kept.log.clone().into()))
 }
 
 impl Pending {

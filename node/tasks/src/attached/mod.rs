@@ -25,4 +25,4 @@ pub use handle::{Attached, Pending};
 pub use replicator::{Repair, Replicator};
 pub use service::{AttachError, AttachService};
 pub use supervision::Absence;
-pub use tokens::{TokenError, TokenId, Tokens};
+pub use tokens::{TokenError, TokenId, Tokens, contains_token};

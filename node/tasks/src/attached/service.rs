@@ -28,6 +28,8 @@ const FILE: &str = "agents.json";
 /// Maximum number of concurrent jobs (slots), summed over all agents. Each slot allows two long polls, so this limits
 /// agents to half of the API's concurrent request limit.
 const SLOTS_MAX: u64 = 256;
+/// Maximum number of entries in an agent's allowlist.
+const ALLOWED_MAX: u64 = 64;
 const LEASE_MS_MIN: u64 = 3_000;
 const LEASE_MS_MAX: u64 = 3_600_000;
 /// Maximum number of attempts to register an agent. An attempt can fail if another transaction from this node consumes
@@ -79,7 +81,7 @@ impl AttachService {
         checkpoints: Checkpoints,
     ) -> Result<Self, FileError> {
         let path = folder.join(FILE);
-        let attached = Attached::new(private_file::load(&path)?, checkpoints);
+        let attached = Attached::new(ledger.wallet().account(), private_file::load(&path)?, checkpoints);
         Ok(Self { me, path, ledger, attached, registrar: Arc::new(Mutex::new(registrar)) })
     }
 
@@ -103,11 +105,12 @@ impl AttachService {
         let slots: u64 = registrations.iter().map(|registration| u64::from(registration.declared.slots)).sum();
         within("slots", u64::from(declared.slots), 1, SLOTS_MAX.saturating_sub(slots))?;
         within("lease_ms", declared.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
+        within("allow.length", declared.allow.0.len() as u64, 0, ALLOWED_MAX)?;
         let agent = self.choose_agent_id(&mut registrar, &declared, &registrations).await?;
         let token = tokens::fresh()?;
         registrations.push(AttachedRegistration { agent, token: tokens::id_of(&token), declared });
         self.commit(&registrations)?;
-        Ok(AttachAnswer { agent, token })
+        Ok(AttachAnswer { agent, owner: self.ledger.wallet().account(), token })
     }
 
     /// Detaches an agent. Its token becomes invalid and its work moves to other agents.

@@ -10,6 +10,9 @@ use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
 
+/// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal.
+const PREFIX: &str = "m30k_";
+const SECRET_BYTES: usize = 24;
 const FILE: &str = "tokens.json";
 /// Maximum number of spending tokens.
 const TOKENS_MAX: usize = 256;
@@ -49,13 +52,29 @@ pub struct Tokens {
 
 /// Generates a random token.
 pub(super) fn fresh() -> Result<String, TokenError> {
-    let mut bytes = [0; 24];
+    let mut bytes = [0; SECRET_BYTES];
     getrandom::fill(&mut bytes).map_err(TokenError::Randomness)?;
-    Ok(format!("m30k_{}", hex::encode(bytes)))
+    Ok(format!("{PREFIX}{}", hex::encode(bytes)))
+}
+
+/// Returns whether `text` contains something that has the format of an API token.
+#[must_use]
+pub fn contains_token(text: &str) -> bool {
+    text.split(PREFIX).skip(1).any(|rest| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2 * SECRET_BYTES)
 }
 
 pub(super) fn id_of(token: &str) -> TokenId {
     Hash::of(token.as_bytes())
+}
+
+/// Returns the amount that a token will have spent after a charge of `wanted`.
+fn spent_after(row: &TokenRow, wanted: Uftns) -> Result<Uftns, TokenError> {
+    let left = Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
+    row.spent_uftns.checked_add(wanted).filter(|_| wanted <= left).ok_or(TokenError::Limit {
+        name: row.name,
+        wanted,
+        left,
+    })
 }
 
 impl Tokens {
@@ -138,7 +157,7 @@ impl Tokens {
         })
     }
 
-    /// Deducts the maximum cost of a purchase from a token's remaining limit. Charging before the purchase ensures that
+    /// Deducts the maximum cost of a task from a token's remaining limit. Charging before the task runs ensures that
     /// a crash cannot cause overspending.
     ///
     /// # Errors
@@ -146,11 +165,17 @@ impl Tokens {
     pub fn charge(&self, id: TokenId, wanted: Uftns) -> Result<(), TokenError> {
         self.change(|spenders| {
             let row = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
-            let left = Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
-            let spent = row.spent_uftns.checked_add(wanted).filter(|_| wanted <= left);
-            row.spent_uftns = spent.ok_or(TokenError::Limit { name: row.name, wanted, left })?;
+            row.spent_uftns = spent_after(row, wanted)?;
             Ok(())
         })
+    }
+
+    /// Checks that a token could be charged `wanted`.
+    ///
+    /// # Errors
+    /// Same as [`Self::charge`].
+    pub fn check_room(&self, id: TokenId, wanted: Uftns) -> Result<(), TokenError> {
+        spent_after(&self.row(id).ok_or(TokenError::Unknown)?, wanted).map(drop)
     }
 
     /// Refunds the unspent part of a charge.

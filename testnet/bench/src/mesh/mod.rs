@@ -11,8 +11,7 @@ pub mod usage;
 pub mod visible;
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -33,6 +32,7 @@ use serde::Serialize;
 
 use self::usage::{Memory, Usage};
 use self::visible::{DelayHistogram, PropagationDelay};
+use crate::folder::Folder;
 use crate::program;
 
 /// Settling time before measuring. A new mesh exchanges extra messages for about a minute.
@@ -119,33 +119,6 @@ pub fn run(options: &MeshOptions) -> Result<MeshReport> {
     result.with_context(|| format!("benchmark failed (log directory: {})", layout.dir.display()))
 }
 
-/// The directory for the network's files.
-struct Folder {
-    path: PathBuf,
-    stays: bool,
-}
-
-impl Folder {
-    /// Uses `wanted` if given, or else a temporary directory that is deleted on drop.
-    fn of(wanted: Option<&Path>) -> Result<Self> {
-        let own = std::env::temp_dir().join(format!("mesh30k-bench-mesh-{}", std::process::id()));
-        let path = wanted.unwrap_or(&own);
-        // Use an absolute path. The nodes read it from their configuration and may have a different working directory.
-        let path = std::path::absolute(path).with_context(|| format!("cannot resolve the path {}", path.display()))?;
-        Ok(Self { path, stays: wanted.is_some() })
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        if !self.stays
-            && let Err(error) = std::fs::remove_dir_all(&self.path)
-        {
-            let _ = writeln!(std::io::stderr(), "could not remove {}: {error}", self.path.display());
-        }
-    }
-}
-
 fn measure(
     options: &MeshOptions,
     layout: &Layout,
@@ -177,7 +150,8 @@ fn measure(
         stop.pause(REST)?;
         let (bare, bare_within_10ms) = wake_together(sleepers)?;
         stop.pause(REST)?;
-        let round = one(&stage, bare, bare_within_10ms)?;
+        let (cascade, folded_us) = hold_cascade(&stage)?;
+        let round = Round { cascade, folded_us, bare, bare_within_10ms };
         console.line(&format!("  {}", round_line(&round)));
         report.rounds.push(round);
         fleet.check()?;
@@ -194,7 +168,8 @@ fn wake_together(sleepers: &mut Witness) -> Result<(u64, u64)> {
     Ok((late_us.len() as u64, hits as u64))
 }
 
-fn one(stage: &DemoContext<'_>, bare: u64, bare_within_10ms: u64) -> Result<Round> {
+/// Runs and scores one cascade with the hold strategy. Also returns the time from T until its summary, in microseconds.
+pub(crate) fn hold_cascade(stage: &DemoContext<'_>) -> Result<(Cascade, i64)> {
     let started = events::start(&stage.operator, &EventRequest::cascade(Strategy::Hold))?;
     let report = events::wait(stage.operator.client(), &started, SUMMARY_TIMEOUT)?;
     // The first node's clock defines mesh time, and all nodes on this machine share that clock.
@@ -203,7 +178,7 @@ fn one(stage: &DemoContext<'_>, bare: u64, bare_within_10ms: u64) -> Result<Roun
     let score = Score::of(Strategy::Hold, report.enrolled, report.conflict, &Default::default(), &rows);
     let lead_us = started.at_us.saturating_sub(started.plan.now_us);
     let cascade = Cascade::new(Strategy::Hold, score, report.conflict, report.transit, lead_us);
-    Ok(Round { cascade, folded_us, bare, bare_within_10ms })
+    Ok((cascade, folded_us))
 }
 
 fn round_line(round: &Round) -> String {

@@ -1,22 +1,90 @@
-//! Fuzz target for task requests and their results.
+//! Fuzz target for the task lane: offers, orders, deliveries, keys and attestations.
 
 #[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/tasks/src/refusal.rs"]
-mod refusal;
+pub(crate) mod refusal;
+#[allow(dead_code, unreachable_pub, clippy::all)]
+#[path = "../../../../node/tasks/sandbox/src/error.rs"]
+mod sandbox_error;
 #[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/tasks/src/wire.rs"]
 mod wire;
 
-pub use wire::{REQUEST_BYTES_MAX, TaskAnswer, TaskCall, TaskModule, TaskRequest};
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::keys::Signature;
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
+use refusal::TaskRefusal;
+pub use sandbox_error::SandboxError;
+use wire::{MESSAGE_BYTES_MAX, RunRequest, TaskAnswer, TaskCall};
 
+use crate::common::key;
 use crate::strict::{choose, strict};
+use crate::world::CERTIFIED;
 
-/// Decodes a request or a response of the task lane.
+/// Stub with the encoding of the blob store's ticket, whose source file needs the node's runtime.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Ticket {
+    owner: NodeId,
+    grantee: NodeId,
+    blobs: Vec<Hash>,
+    expires: TimeMs,
+    signature: Signature,
+}
+
+/// Stub for the blob store's error, which is never encoded.
+pub type BlobError = std::fmt::Error;
+
+/// Decodes a request or a response of the task lane. Checks and prices the work of an order, as a host does.
 pub fn task_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 2) else { return };
-    if kind == 0 {
-        drop(strict::<TaskCall>(bytes, REQUEST_BYTES_MAX));
-    } else {
-        drop(strict::<TaskAnswer>(bytes, REQUEST_BYTES_MAX));
+    if kind == 1 {
+        return drop(strict::<TaskAnswer>(bytes, MESSAGE_BYTES_MAX));
     }
+    let Some(TaskCall::Run(request)) = strict(bytes, MESSAGE_BYTES_MAX) else { return };
+    let RunRequest { order, work, .. } = *request;
+    if order.is_signed_by(&key(1).public(), &CERTIFIED.world.context) {
+        assert_eq!(order.message, sample_order(), "this order was never signed");
+    }
+    if let Work::Job(job) = &work
+        && job.check().is_ok()
+    {
+        assert!(work.price(order.message.rate, 0, None) <= work.price(order.message.rate, job.limits.fuel, None));
+    }
+}
+
+fn sample_order() -> Order {
+    let (run, slot) =
+        (RunId { task: Hash([1; 32]), part: 3, work: Hash([2; 32]) }, Slot { escrow: Hash([3; 32]), index: 1 });
+    Order { run, agent: AgentId(5), rate: Uftns(1_000), limit: Uftns(2_000), slot }
+}
+
+/// Returns the seed inputs.
+pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
+    let (context, blob, expires) = (&CERTIFIED.world.context, BlobRef::of(b"a"), TimeMs(1));
+    let job = Job {
+        engine: ENGINE_VERSION,
+        module: blob,
+        args: vec!["cat".to_owned()],
+        env: [("NAME".to_owned(), "value".to_owned())].into(),
+        stdin: blob,
+        mounts: vec![Mount { path: "/in".to_owned(), tree: blob }],
+        limits: Limits::default(),
+    };
+    let signature = Signature([0; 64]);
+    let request = RunRequest {
+        order: Signed::new(sample_order(), context, &key(1)),
+        work: Work::Job(job),
+        quote: Some(Signed::new(Quote { rate: Uftns(1_000), expires }, context, &key(2))),
+        ticket: Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature },
+        stdin: Some(b"a".to_vec()),
+    };
+    vec![
+        ("offer", encode(&(0_u8, TaskCall::Offer { module: blob, mounts: vec![blob] }))),
+        ("request", encode(&(0_u8, TaskCall::Run(Box::new(request))))),
+        ("refusal", encode(&(1_u8, TaskAnswer::Refused(TaskRefusal::Exited { code: 3, stderr: "no".to_owned() })))),
+    ]
 }

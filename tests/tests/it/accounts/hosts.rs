@@ -6,12 +6,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh30k_api::status::{BackgroundJob, BackgroundJobState};
+use mesh30k_ledger::types::Hash;
+use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tasks::{paid_cat, sandbox_workers};
 use mesh30k_tests::wait::wait_until;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::{DUE_MAX, json, shown};
+use super::{DUE_MAX, json};
+use crate::tasks::Requester;
 
 /// The timeout for a full key rotation. A node checks its keys every ten seconds, and needs two checks if it must first
 /// generate new ones.
@@ -38,10 +43,6 @@ impl Host {
         json(shell, &["node", "rotate", "--config", &self.config])
     }
 
-    fn account_key(&self) -> String {
-        self.keys.join("account.key").to_str().unwrap().to_owned()
-    }
-
     /// Waits until all keys of a generation are registered on the ledger.
     fn is_at(&self, mesh: &TestMesh, generation: u32) {
         wait_until("all keys are replaced", REPLACED_MAX, || {
@@ -66,14 +67,17 @@ impl Host {
     }
 }
 
-/// Runs one task part for Alice and leaves it unpaid. Returns the escrow id and the host that ran the part.
-fn unpaid(shell: &Shell, mesh: &TestMesh) -> (String, Host) {
-    let opened = json(shell, &["task", "open", "hello", "--key", "alice"]);
-    let escrow = opened["escrow"].as_str().unwrap().to_owned();
-    let done = json(shell, &["task", "work", &escrow, "hello", "--unpaid", "--key", "alice"]);
-    let host = done[0]["answer"]["host"].as_u64().unwrap();
-    let is_it = |number: &u32| mesh.status(*number).unwrap().node.is_some_and(|node| node.0 == host);
-    (escrow, Host::of(mesh, mesh.numbers().into_iter().find(is_it).unwrap()))
+/// Starts a task on a host and suspends its sandbox, so that the part stays pending. Returns the suspended processes.
+fn pending(mesh: &mut TestMesh, user: &Requester, host: &Host) -> (Hash, Vec<Pid>) {
+    let task =
+        user.detach(&format!("toolbox.wasm --host {} --text kept --key alice -- spin 5000", mesh.id(host.number)));
+    let node = mesh.pid(host.number);
+    let suspended = wait_until("the host works on the part", DUE_MAX, || {
+        let mut workers = sandbox_workers(node);
+        workers.retain(|worker| kill_process(*worker, Signal::STOP).is_ok());
+        if workers.is_empty() { Err(format!("{:?}", user.tasks())) } else { Ok(workers) }
+    });
+    (task, suspended)
 }
 
 #[test]
@@ -81,7 +85,8 @@ fn host_key_rotation_loses_no_pending_work() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(3, 3, 12);
     let shell = Shell::of(home.path(), &mesh);
-    let (escrow, host) = unpaid(&shell, &mesh);
+    let (user, host, audit) = (Requester::at(&mesh, 1), Host::of(&mesh, 2), Audit::begin(&mesh, 1, "alice"));
+    let (task, suspended) = pending(&mut mesh, &user, &host);
     let before = host.identity(&shell);
 
     let done = host.rotate(&shell);
@@ -90,11 +95,13 @@ fn host_key_rotation_loses_no_pending_work() {
     assert_eq!(after["account"], before["account"]);
     assert_eq!(after["host_key"], done["host_key"]);
     assert_ne!(after["host_key"], before["host_key"]);
-    // The host can still claim payment for work done before the rotation, although the ledger rejects receipts signed
-    // with the old keys.
-    let (key, api) = (host.account_key(), mesh.node(host.number).api_url());
-    shown(&shell, &["stake", "add", "20", "--role", "host", "--key", &key]);
-    shown(&shell, &["market", "claim", "part", &escrow, "0", "--key", &key, "--api", &api]);
+    // Work that began before the rotation is paid, although the ledger rejects receipts signed with the old keys.
+    for worker in suspended {
+        // A worker that was already exiting is gone.
+        let _ = kill_process(worker, Signal::CONT);
+    }
+    assert_eq!(user.ok(&format!("task wait {task}")), "kept");
+    assert_eq!(audit.finish().payments.len(), 1);
     host.is_heard(&mesh, true);
 
     // Rotate the keys while the host is stopped. The host restarts with the keys that are registered on the ledger, and
@@ -115,5 +122,5 @@ fn host_key_rotation_loses_no_pending_work() {
     mesh.restart(host.number);
     host.is_at(&mesh, 4);
     host.is_heard(&mesh, true);
-    json(&shell, &["task", "run", "hello", "--key", "alice"]);
+    paid_cat(&mesh.wallet("alice", 1), &[mesh.id(host.number)], b"hello").unwrap();
 }

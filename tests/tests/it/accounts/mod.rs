@@ -1,4 +1,4 @@
-//! Account commands against a small mesh: batch and scheduled payments, stake, bonded claims, key rotation, file
+//! Account commands against a small mesh: batch and scheduled payments, stake, key rotation, file
 //! timestamps and proposals.
 
 mod hosts;
@@ -55,14 +55,13 @@ fn account_commands_work_end_to_end() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start_for_voting(3, 3, 30);
     let shell = Shell::of(home.path(), &mesh);
-    let before = stake::claim_needs_bond(&shell);
+    stake::starts_empty(&shell);
     let open = proposals::open(&shell);
     payments::batch_is_atomic(&shell, home.path());
     keys::file_timestamp_verifies(&shell, home.path(), &mesh);
     // Wait until all proposals are executed. Otherwise a deposit refund could change a balance during the later checks.
     proposals::wait_executed(&shell, &open);
     payments::schedule_and_cancel(&shell);
-    stake::bonded_claim_is_paid(&shell, &before);
     stake::unbonding_is_delayed(&shell, &mesh);
     keys::rotation_keeps_account(&shell);
     keys::interrupted_rotation_resumes(&shell, &mesh);

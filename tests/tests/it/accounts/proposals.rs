@@ -8,7 +8,7 @@ use super::{DUE_MAX, json, made, refused, shown};
 
 /// Opens one proposal of each kind, and casts enough yes votes to pass them.
 pub(crate) fn open(shell: &Shell) -> Vec<String> {
-    let short = ["challenge_ms=2000", "ruling_ms=2000", "unbonding_ms=6000"];
+    let short = ["hold_margin_ms=1", "unbonding_ms=6000"];
     let propose = [&["gov", "propose", "short times"], &short[..], &["--key", "alice"]].concat();
     let appoint = ["gov", "appoint", "reviewer", "bob", "--key", "alice"];
     let import = ["gov", "import-credits", "2.5kg", "bob", "--source", "Registry X, serial 1-25", "--key", "bob"];

@@ -1,4 +1,4 @@
-//! Stake commands, and a seller's claim against an unresponsive buyer.
+//! Stake commands.
 
 use std::fs;
 use std::path::Path;
@@ -10,54 +10,21 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 
-use super::{DUE_MAX, balance, json, made, refused, shown};
+use super::{DUE_MAX, json, refused, shown};
 
-/// An order worth 2 FTNS. To claim its payment, the seller needs a bond of 20 FTNS.
-pub(crate) struct Ordered {
-    order: String,
-}
-
-/// Checks that the stake list starts empty, and that a claim without a bond is rejected. The error must state the
-/// required amount.
-pub(crate) fn claim_needs_bond(shell: &Shell) -> Ordered {
+pub(crate) fn starts_empty(shell: &Shell) {
     assert!(shown(shell, &["stake", "list"]).contains("No account has stake"));
     let alice = shown(shell, &["stake", "show", "alice"]);
     assert!(alice.contains("no stake") && alice.contains("unbonding period is 7 d"), "{alice}");
-    let content = Hash::of(b"rain of Kenya").to_string();
-    json(shell, &["market", "publish", &content, "--key", "alice"]);
-    let offer = ["market", "offer", "data", "rain", "--price", "2", "--content", &content, "--key", "alice"];
-    let listed = json(shell, &offer);
-    let words = ["market", "order", made(&listed), "--max-price", "2", "--key", "bob"];
-    let order = made(&json(shell, &words)).to_owned();
-    refused(
-        &shell.run(&["market", "claim", "delivery", &order, "--key", "alice"]),
-        4,
-        "insufficient host stake: 20.000000 FTNS required",
-    );
-    Ordered { order }
-}
-
-/// Follows docs/guides/market.md: bond, claim, wait for the challenge window, get paid.
-pub(crate) fn bonded_claim_is_paid(shell: &Shell, ordered: &Ordered) {
-    let claim = ["market", "claim", "delivery", &ordered.order, "--key", "alice"];
-    shown(shell, &["stake", "add", "19", "--role", "host", "--key", "alice"]);
-    refused(&shell.run(&claim), 4, "19.000000 FTNS bonded");
-    let added = shown(shell, &["stake", "add", "1", "--role", "host", "--key", "alice"]);
-    assert!(added.contains("20.000000 FTNS as host in total"), "{added}");
-    shown(shell, &claim);
-    let earned = balance(shell, "alice");
-    wait_until("the undisputed claim is paid", DUE_MAX, || {
-        let status = json(shell, &["market", "status", &ordered.order]);
-        if status["order"]["paid_parts"] == 1 { Ok(()) } else { Err(status.to_string()) }
-    });
-    assert_eq!(balance(shell, "alice") - earned, 1_980_000, "the price less the market's hundredth");
-    refused(&shell.run(&claim), 4, "");
 }
 
 /// Checks that unbonding stake is shown with its release time and is released automatically. Also checks that `stake
 /// show` accepts a node id.
 pub(crate) fn unbonding_is_delayed(shell: &Shell, mesh: &TestMesh) {
     let stake = |verb, amount, key| ["stake", verb, amount, "--role", "host", "--key", key];
+    shown(shell, &stake("add", "19", "alice"));
+    let added = shown(shell, &stake("add", "1", "alice"));
+    assert!(added.contains("20.000000 FTNS as host in total"), "{added}");
     refused(&shell.run(&stake("withdraw", "21", "alice")), 4, "20.000000 FTNS bonded");
     let back = shown(shell, &stake("withdraw", "5", "alice"));
     assert!(back.contains("slashable as host until 20") && back.contains(", in "), "{back}");

@@ -6,6 +6,8 @@ use std::time::Duration;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::wait::wait_until;
 
+use crate::tasks::MESH_FAILED;
+
 const PAGE: &str = include_str!("../../../../docs/guides/agents.md");
 
 /// A fake model server that reports a million tokens for a one-word reply, and fails on request.
@@ -54,10 +56,10 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
     let server = here.paste("server", "exec python3 server.py");
     server.wait_for("listens");
     let url = server.said().split(' ').next().unwrap().to_owned();
-    let shout = here.paste("shout", &format!("exec {}", block("attach shout").replace(" -- ", " --key bob -- ")));
+    let shout = here.paste("shout", &format!("exec {}", block("attach shout")));
     let model = here.paste("model", &format!("exec {} --server {url}", block("--model")));
     let person = here.paste("person", &format!("exec {} < typed", block("--person")));
-    for (agent, words) in [(&shout, "paid by bob"), (&model, "Rayleigh"), (&person, "0.5")] {
+    for (agent, words) in [(&shout, "not charged"), (&model, "Rayleigh"), (&person, "0.5")] {
         agent.wait_for(words);
         agent.wait_for("is ready");
     }
@@ -71,7 +73,7 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
     let counted = there.run_ok("task run qwen3:8b --text why --key alice --json");
     assert!(counted.contains(r#""completion_tokens":16"#), "{counted}");
     let crashed = there.run(&["task", "run", "infer", "--text", "crash", "--key", "alice"]);
-    assert!(crashed.code == Some(4) && crashed.stderr.contains("model server failed"), "{crashed:?}");
+    assert!(crashed.code == Some(MESH_FAILED) && crashed.stderr.contains("model server failed"), "{crashed:?}");
     let second = here.run(&["agent", "attach", "shout", "--", "cat"]);
     assert!(second.code == Some(4) && second.stderr.contains("already attached as shout"), "{second:?}");
     pasted(here, "agent list", &["anna", "0 failed", "done, 11 bytes", "shout is detached"]);

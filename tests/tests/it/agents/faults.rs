@@ -1,20 +1,24 @@
 //! Faulty agents: the test acts as an attached program and violates the protocol.
 
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::agents::{AttachAnswer, Declaration};
+use mesh30k_api::tasks::Stage;
 use mesh30k_api::work::Job;
-use mesh30k_client::tasks::{self, Module, TaskOrder};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{AgentId, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_membership_core::conflict::Observation;
-use mesh30k_tests::cli::Shell;
+use mesh30k_tests::audit::Audit;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
 use mesh30k_types::skill::Skill;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+
+use crate::tasks::{MESH_FAILED, Requester};
 
 const WAIT_MAX: Duration = Duration::from_secs(40);
 
@@ -23,8 +27,12 @@ fn client(mesh: &TestMesh, number: u32) -> ApiClient {
 }
 
 fn attach(node: ApiClient, name: &str, lease_ms: u64) -> (AgentId, ApiClient) {
-    let (name, price_uftns) = (name.parse().unwrap(), Uftns(10_000));
-    let declared = Declaration { name, skill: Skill::Run, price_uftns, slots: 1, lease_ms, energy: EnergySource::Grid };
+    attach_at(node, name, lease_ms, Skill::Run, Uftns(10_000))
+}
+
+fn attach_at(node: ApiClient, name: &str, lease_ms: u64, skill: Skill, price_uftns: Uftns) -> (AgentId, ApiClient) {
+    let (name, energy, allow) = (name.parse().unwrap(), EnergySource::Grid, Default::default());
+    let declared = Declaration { name, skill, price_uftns, slots: 1, lease_ms, energy, allow };
     let attached: AttachAnswer = node.as_owner().unwrap().post("/v1/agents", &declared).unwrap();
     (attached.agent, node.with_token(&attached.token))
 }
@@ -63,70 +71,57 @@ pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
     assert_eq!(trial.join().unwrap().unwrap()["output"], "first");
 }
 
-pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh, shell: &Shell) {
-    let order = |agent| {
-        let (wallet, module) =
-            (mesh.wallet("alice", 1), Module::Skill { skill: Skill::Run, name: "twin".parse().ok() });
-        let order = TaskOrder { agent: Some(agent), ..TaskOrder::new(module, vec![b"?".to_vec()]) };
-        thread::spawn(move || tasks::run(&wallet, &order, &|_| ()))
-    };
-    let (second, steady) = attach(client(mesh, 2), "twin", 60_000);
-    let (first, silent) = attach(client(mesh, 1), "twin", 3_000);
+/// The twins have different owners, so the task selects them by their skill. The cheaper one gets it first.
+pub(super) fn lost_task_fails_over_and_frozen_task_fails(mesh: &TestMesh) {
+    let (user, audit) = (Requester::at(mesh, 1), Audit::begin(mesh, 1, "alice"));
+    let (second, steady) = attach_at(client(mesh, 2), "twin", 60_000, Skill::Review, Uftns(10_000));
+    let (first, silent) = attach_at(client(mesh, 3), "twin", 3_000, Skill::Review, Uftns(6_000));
     // Poll for work continuously from now on. Otherwise a machine stall could make the agent appear absent.
     let asking = silent.clone();
     let lost = thread::spawn(move || next(&asking));
-    wait_until("both are listed", WAIT_MAX, || {
-        let found = shell.run_ok("mesh find --capability attached --json");
-        if found.matches("twin").count() == 2 { Ok(()) } else { Err(found) }
-    });
-    let task = order(first);
+    user.wait_for_agents("twin", 2);
+    let task = user.detach("review --text '?' --prefer cheap --key alice");
     let (lost, taken_over) = (lost.join().unwrap(), next(&steady));
     assert_eq!(lost.offer, taken_over.offer);
     assert_eq!((done(&silent, &lost, "late"), done(&steady, &taken_over, "in time")), (409, 200));
-    let result = task.join().unwrap().unwrap();
-    assert_eq!((result.parts[0].agent, &result.parts[0].output[..]), (second, &b"in time"[..]));
-    assert!((5_000..100_000).contains(&result.price_uftns), "0.01 FTNS were asked: {result:?}");
+    assert_eq!(user.ok(&format!("task wait {task}")), "in time");
+    let paid: Vec<_> = audit.finish().payments.iter().map(|it| (it.receipt.report.agent, it.price.base)).collect();
+    assert_eq!(paid, [(second, Uftns(10_000))]);
 
-    shell.run_ok("agent detach twin");
-    let task = order(second);
+    let task = user.detach(&format!("review --text '?' --host {} --key alice", mesh.id(2)));
     let job = next(&steady);
-    shell.run_ok(&format!("freeze --scope agent:{second} --reason drill"));
+    user.ok(&format!("freeze --scope agent:{second} --reason drill"));
     wait_until("a heartbeat reports the freeze", WAIT_MAX, || {
         let said = status(&steady, &format!("/v1/work/{}/heartbeat", job.lease), &json!({}));
         if said == 409 { Ok(()) } else { Err(said.to_string()) }
     });
     assert_eq!(done(&steady, &job, "frozen"), 409);
-    let failure = format!("{:?}", task.join().unwrap());
-    assert!(failure.contains("frozen: drill"), "{failure}");
+    user.exits(MESH_FAILED, &format!("task wait {task}"), "drill");
     let owned_up = crate::conflicts::wait_for(mesh, &[first], "upheld").case.conflict;
     assert!(matches!(owned_up.observation, Observation::Failure { .. }), "{owned_up:?}");
 }
 
+/// Suspends the only validator, so that the requester holds the answer but cannot pay. Then kills the host.
 pub(super) fn answer_is_decrypted_only_after_payment(mesh: &mut TestMesh) {
     const ANSWER: &str = "worth its price";
+    let (user, audit) = (Requester::at(mesh, 3), Audit::begin(mesh, 1, "alice"));
+    let (validator, data_dir) = (Pid::from_raw(mesh.pid(1).cast_signed()).unwrap(), mesh.node(3).data_dir.clone());
+    let can_read = || Command::new("grep").args(["-rqs", ANSWER]).arg(&data_dir).status().unwrap().success();
     let (_, oracle) = attach(client(mesh, 2), "oracle", 60_000);
-    let worker = thread::spawn(move || [(); 2].map(|()| done(&oracle, &next(&oracle), ANSWER)));
-    let (wallet, module) = (mesh.wallet("alice", 1), Module::Skill { skill: Skill::Run, name: "oracle".parse().ok() });
-    let order = TaskOrder { deadline_ms: 120_000, ..TaskOrder::new(module, vec![b"?".to_vec()]) };
-    let [(cheated, taken), (escrow, answers)] = [(); 2].map(|()| {
-        let escrow = tasks::open(&wallet, &order).unwrap();
-        let ask = || tasks::work_unpaid(wallet.client(), &order, escrow, &[0], &|_| ());
-        (escrow, wait_until("it is answered", WAIT_MAX, || ask().map_err(|error| format!("{error:?}"))))
-    });
-    assert_eq!(worker.join().unwrap(), [200; 2]);
-    tasks::cancel(&wallet, cheated).unwrap();
-    let taken = &taken[0].1.output_hex;
-    assert_ne!(*taken, hex::encode(ANSWER));
-
+    user.wait_for_agents("oracle", 1);
+    let task = user.detach("oracle --text '?' --key alice");
+    let job = next(&oracle);
+    kill_process(validator, Signal::STOP).unwrap();
+    assert_eq!(done(&oracle, &job, ANSWER), 200);
+    user.wait_for_stage(&task, Stage::Ran);
     mesh.kill(2);
-    let paid = tasks::pay(&wallet, escrow, answers, &|_| ()).unwrap();
+    assert!(!can_read(), "the requester has the answer without having paid");
+
+    kill_process(validator, Signal::CONT).unwrap();
+    user.wait_for_stage(&task, Stage::Paid);
+    assert!(!can_read(), "the key must come from the host");
     mesh.restart(2);
-    let opened = tasks::unseal(wallet.client(), &order, paid).unwrap().parts.remove(0);
-    assert_eq!(opened.output, ANSWER.as_bytes());
-    for release in [cheated, opened.release] {
-        assert_eq!(
-            status(wallet.client(), "/v1/tasks/decrypt", &json!({ "release": release, "encrypted_hex": taken })),
-            422
-        );
-    }
+    assert_eq!(user.ok(&format!("task wait {task}")), ANSWER);
+    assert!(can_read(), "the search cannot find answers at all");
+    assert_eq!(audit.finish().payments.len(), 1);
 }

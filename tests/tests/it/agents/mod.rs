@@ -2,6 +2,7 @@
 
 mod documented;
 mod faults;
+mod programs;
 mod soak;
 
 use std::path::Path;
@@ -12,11 +13,11 @@ use mesh30k_tests::mesh::TestMesh;
 #[test]
 fn agents_attach_as_documented_and_faults_are_contained() {
     let home = tempfile::tempdir().unwrap();
-    let mut mesh = TestMesh::start(2, 1, 4);
+    let mut mesh = TestMesh::start(3, 1, 6);
     let (there, here) = (shell_at(home.path(), &mesh, 1), shell_at(home.path(), &mesh, 2));
     documented::documented_examples_work(&here, &there);
     faults::tokens_are_scoped(&mesh);
-    faults::lost_task_fails_over_and_frozen_task_fails(&mesh, &there);
+    faults::lost_task_fails_over_and_frozen_task_fails(&mesh);
     faults::answer_is_decrypted_only_after_payment(&mut mesh);
 }
 

@@ -1,20 +1,21 @@
-//! Soak test: 1,000 tasks for 20 programs on five nodes, while programs and nodes are killed.
+//! Soak test: 1,000 tasks for 20 programs on four hosts, while programs and nodes are killed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_client::tasks::{self, Module, TaskOrder};
+use mesh30k_api::tasks::{AgentQuery, RetryRequest, TaskState};
+use mesh30k_client::tasks::agent_task;
 use mesh30k_client::wallet::Wallet;
-use mesh30k_ledger::operation::Effect;
-use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::types::{EscrowId, Uftns};
+use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::Background;
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tasks::submit;
 use mesh30k_tests::wait::wait_until;
 use mesh30k_types::skill::Skill;
 
@@ -39,8 +40,9 @@ const fn seconds(task: u32) -> u32 {
     }
 }
 
+/// Node 1 is the requester. It hosts no program, because its work would be free.
 const fn node_of(program: u32) -> u32 {
-    program % NODES + 1
+    program % (NODES - 1) + 2
 }
 
 fn attach(home: &Path, mesh: &TestMesh, program: u32) -> Background {
@@ -56,50 +58,44 @@ fn tasks_are_paid_exactly_once_despite_kills() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(NODES as usize, 4, 10);
     let mut programs = (0..PROGRAMS).map(|program| (program, attach(home.path(), &mesh, program))).collect();
-    let wallet = mesh.wallet("alice", 1);
-    let before = wallet.row().unwrap().balance_uftns;
-    let open = |task: u32| {
-        let input = format!("{task} {}", seconds(task)).into_bytes();
-        let order = TaskOrder::new(Module::Skill { skill: Skill::Run, name: None }, vec![input]);
-        (tasks::open(&wallet, &order).unwrap(), order)
-    };
-    let orders: Vec<_> = (0..TASKS).map(open).collect();
-    let shared = Arc::new((wallet, Mutex::new(orders), Mutex::new(())));
-    let requester = |shared: Arc<(_, _, _)>| thread::spawn(move || request(&shared.0, &shared.1, &shared.2));
-    let requesters: Vec<_> = vec![Arc::clone(&shared); REQUESTERS].into_iter().map(requester).collect();
+    let (wallet, audit, queue) = (mesh.wallet("alice", 1), Audit::begin(&mesh, 1, "alice"), Mutex::new(0..TASKS));
     let mut rounds = 0;
-    // Stop injecting faults once the last task has started. The longest tasks take 35 s, and the faults would rarely
-    // let one finish.
-    while !shared.1.lock().unwrap().is_empty() && !requesters.iter().all(thread::JoinHandle::is_finished) {
-        hurt(home.path(), &mut mesh, &mut programs, rounds);
-        rounds += 1;
-    }
-    requesters.into_iter().for_each(|requester| requester.join().unwrap());
-    money_balances(&mut mesh, before);
+    thread::scope(|scope| {
+        let requesters: Vec<_> = (0..REQUESTERS).map(|_| scope.spawn(|| request(&wallet, &queue))).collect();
+        // Stop injecting faults once the last task has started. The longest tasks take 35 s, and the faults would
+        // rarely let one finish.
+        while !queue.lock().unwrap().is_empty() && !requesters.iter().all(thread::ScopedJoinHandle::is_finished) {
+            hurt(home.path(), &mut mesh, &mut programs, rounds);
+            rounds += 1;
+        }
+    });
+    let payments = audit.finish().payments;
+    let paid: BTreeSet<_> = payments.iter().map(|payment| payment.receipt.report.task).collect();
+    assert_eq!((payments.len(), paid.len()), (TASKS as usize, TASKS as usize));
+    mesh.wait_same_chain();
     let repeated = repetitions(&fs::read_to_string(home.path().join("journal")).unwrap()).unwrap();
     eprintln!("{TASKS} tasks; {rounds} nodes and {} programs killed; {repeated} tasks restarted", rounds * 3);
     assert!(repeated > 0, "no kill of {rounds} rounds met any work");
 }
 
-fn request(wallet: &Wallet, orders: &Mutex<Vec<(EscrowId, TaskOrder)>>, nonce: &Mutex<()>) {
-    let next = || orders.lock().unwrap().pop();
-    while let Some((escrow, order)) = next() {
-        // The injected faults may kill four agents in a row during one long task. The requester then gets an error and
-        // retries, as `task work` does.
-        let done = wait_until("the task is done", DONE_MAX, || {
-            match tasks::work_unpaid(wallet.client(), &order, escrow, &[0], &|_| ()) {
-                Err(error) if format!("{error:?}").contains("all 4 attempts failed") => Err(format!("{error:?}")),
-                done => Ok(done.unwrap()),
+fn request(wallet: &Wallet, queue: &Mutex<Range<u32>>) {
+    let (api, next) = (wallet.client().as_owner().unwrap(), || queue.lock().unwrap().next());
+    while let Some(number) = next() {
+        let input = format!("{number} {}\n", seconds(number)).into_bytes();
+        let query = AgentQuery { skill: Some(Skill::Run), ..AgentQuery::default() };
+        let spec = agent_task(query, &[api.put_blob_bytes(&input).unwrap()]);
+        let task = wait_until("an agent is listed", WAIT_MAX, || {
+            submit(wallet, spec.clone()).map_err(|error| error.to_string())
+        });
+        // The injected faults may kill every agent that a long task tries. The requester then retries the task.
+        wait_until("the task is done", DONE_MAX, || match api.wait_task(&task).unwrap() {
+            status if status.state == TaskState::Done => Ok(()),
+            status => {
+                api.retry_task(&task, &RetryRequest::default()).unwrap();
+                Err(format!("{status:?}"))
             }
         });
-        let turn = nonce.lock().unwrap();
-        let paid = wait_until("the task is paid", WAIT_MAX, || {
-            tasks::pay(wallet, escrow, done.clone(), &|_| ()).map_err(|error| format!("{error:?}"))
-        });
-        drop(turn);
-        let row = wallet.client().task(&escrow).unwrap();
-        assert!(row.status == "settled" && row.locked_uftns.is_zero(), "{row:?}");
-        assert_eq!(tasks::unseal(wallet.client(), &order, paid).unwrap().parts[0].output, order.inputs[0]);
+        assert_eq!(api.part_stdout(&task, 0).unwrap(), input);
     }
 }
 
@@ -124,26 +120,6 @@ fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Backgroun
         });
         note("up", &[program]);
         programs.insert(program, attach(home, mesh, program));
-    }
-}
-
-/// Asserts on every node that Alice paid her fees and exactly one price per task.
-fn money_balances(mesh: &mut TestMesh, before: Uftns) {
-    let (alice, api, mut spent, mut paid) = (mesh.account("alice"), mesh.api(1), 0, BTreeSet::new());
-    for id in mesh.wait_same_chain().blocks.values().flat_map(|block| &block.transactions) {
-        let receipt = api.receipt(id).unwrap();
-        spent += match receipt.outcome {
-            _ if receipt.transaction.tx.account != alice => 0,
-            Outcome::Executed { fee, effect: Effect::PartReleased(part) } => {
-                assert!(paid.insert(part.escrow), "paid twice: {part}");
-                fee.0 + part.price.total.0
-            }
-            Outcome::Executed { fee, .. } | Outcome::Rejected { fee, .. } => fee.0,
-        };
-    }
-    assert_eq!(paid.len(), TASKS as usize);
-    for number in mesh.numbers() {
-        assert_eq!(mesh.balances(number, &["alice"])[&alice], before.0 - spent, "node {number}");
     }
 }
 

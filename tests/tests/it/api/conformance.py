@@ -15,7 +15,7 @@ import schemathesis
 URL, EXAMPLES, SEED = sys.argv[1:]
 TIMEOUT_S = 60
 # things.sh creates none of these objects, so schemathesis tests only their error responses.
-NOT_MADE = {"/v1/conflicts/{id}", "/v1/councils/{id}", "/v1/purchases/{id}"}
+NOT_MADE = {"/v1/conflicts/{id}", "/v1/councils/{id}", "/v1/calls/{id}"}
 NAMES = {"1", "61", "latest", "global", "made", "refused", *re.findall(r"ftns1\w+|[0-9a-f]{32,64}", Path("things.stdout").read_text())}
 ACCOUNT = min(name for name in NAMES if name.startswith("ftns1"))
 QUERIES = {
@@ -66,7 +66,7 @@ def things_that_exist(tokens):
             continue
         token = next((tokens[scheme] for needs in methods["get"].get("security", []) for scheme in needs), "")
         segment = next((each["schema"] for each in methods["get"].get("parameters", []) if each["in"] == "path"), {})
-        paths = {re.sub(r"{\w+}", name, path) for name in NAMES if re.search(segment.get("pattern", ""), name)}
+        paths = {re.sub(r"{\w+}", name, path.replace("{part}", "0")) for name in NAMES if re.search(segment.get("pattern", ""), name)}
         deadline = time.monotonic() + TIMEOUT_S
         # Retry, because some data appears only after a delay, such as the first point of a history.
         while not any(answers := [ask(each, token, params=QUERIES.get(path)) for each in sorted(paths)]):

@@ -8,6 +8,7 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/api");
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/tasks/sandbox/programs");
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 #[test]
@@ -41,7 +42,10 @@ fn alert_rules_and_grafana_dashboard_are_valid() {
 fn ask_a_node(examples: &str, seed: &str) {
     let Some(mut python) = python() else { return };
     let (mut mesh, home) = (TestMesh::start(1, 1, 6), tempfile::tempdir().unwrap());
-    let made = Shell::of(home.path(), &mesh).paste("things", &format!(". '{HERE}/things.sh'")).ended();
+    let made = Shell::of(home.path(), &mesh)
+        .with("PROGRAMS", PROGRAMS)
+        .paste("things", &format!(". '{HERE}/things.sh'"))
+        .ended();
     assert_eq!(made.code, Some(0), "{made:?}");
     python.arg(format!("{HERE}/conformance.py")).arg(mesh.node(1).api_url()).args([examples, seed]);
     succeeds(python.current_dir(home.path()));

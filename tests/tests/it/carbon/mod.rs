@@ -22,7 +22,7 @@ fn sum(book: &Value, field: &str) -> u64 {
 fn carbon_report_matches_task_payments_exactly() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start(3, 3, 30);
-    let shell = Shell::of(home.path(), &mesh);
+    let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
     let before = shell.run(&["carbon", "report"]);
     assert!(before.code == Some(0) && before.stdout.contains("No paid tasks yet"), "{before:?}");
     assert!(before.stdout.contains("the total supply balance exactly"), "{before:?}");
@@ -30,10 +30,12 @@ fn carbon_report_matches_task_payments_exactly() {
     // Sum the costs that each task reported to the client.
     let (mut paid, mut carbon, mut energy, mut parts) = (0, 0, 0, 0);
     for key in ["alice", "bob", "alice"] {
-        let done = json(&shell.run(&["task", "run", "hello", "--key", key, "--json"]));
-        paid += done["price_uftns"].as_u64().unwrap();
-        carbon += done["carbon_ug"].as_u64().unwrap();
-        energy += done["energy_mj"].as_u64().unwrap();
+        let command = format!("task run toolbox.wasm --remote --no-cache --key {key} --json -- spin 100");
+        let done: Value = serde_json::from_str(&shell.run_ok(&command)).unwrap();
+        let bill = &done["task"]["bill"];
+        paid += bill["cost_uftns"].as_u64().unwrap();
+        carbon += bill["carbon_ug"].as_u64().unwrap();
+        energy += bill["energy_mj"].as_u64().unwrap();
         parts += done["parts"].as_array().unwrap().len() as u64;
     }
     let book = json(&shell.run(&["carbon", "report", "--json"]));

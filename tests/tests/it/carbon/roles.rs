@@ -98,9 +98,9 @@ fn saving_is_credited(cast: &Cast<'_>) {
 fn emergency_lends_quota_until_lifted(cast: &Cast<'_>) {
     let offered = cast.json(&format!("quota offer 100 --price 0.5 --key {}", cast.operators[0]));
     cast.done(&format!("quota take {} --key alice", offered["created"][0].as_str().unwrap()));
-    let luxury = cast.opened("task open hello --purpose luxury --key alice");
+    let luxury = cast.opened("escrow open toolbox.wasm --purpose luxury --key alice");
     cast.done(&format!("quota reserve {luxury} 80 --key alice"));
-    let rescue = cast.opened("task open hello --key bob");
+    let rescue = cast.opened("escrow open toolbox.wasm --key bob");
     let draw = format!("quota draw {rescue} 50 --key bob");
     cast.fails(4, &draw, "is not disaster response");
     assert!(cast.done(&format!("carbon purpose show {rescue}")).contains("general-research"));
@@ -134,7 +134,7 @@ fn emergency_lends_quota_until_lifted(cast: &Cast<'_>) {
     });
 
     // A genuine disaster-response task keeps the borrowed quota until the emergency ends. It can still run afterwards.
-    let rescue = cast.opened("task open hello --purpose disaster-response --key bob");
+    let rescue = cast.opened("escrow open toolbox.wasm --purpose disaster-response --key bob");
     cast.done(&format!("quota draw {rescue} 30 --key bob"));
     let said = cast.by_operators(2, "carbon signal BD --lift");
     assert!(said[1].contains("no emergency is in force"), "{said:?}");
@@ -143,5 +143,6 @@ fn emergency_lends_quota_until_lifted(cast: &Cast<'_>) {
         0 => Ok(()),
         held => Err(held.to_string()),
     });
-    cast.done(&format!("task work {rescue} hello --key bob"));
+    cast.done(&format!("task run toolbox.wasm --remote --escrow {rescue} --key bob -- true"));
+    assert_eq!(cast.json(&format!("escrow show {rescue}"))["escrow"]["status"], "settled");
 }

@@ -32,9 +32,25 @@ const TRANSFER_MAX: Duration = Duration::from_millis(500);
 const IN_FLIGHT_BLOCKS: u64 = 4;
 
 /// A small tmpfs mounted over a directory, unmounted when dropped.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
+    /// Restarts node `number` on a small disk, and waits until it has caught up with node `other`. Returns `None` if
+    /// mounting is not permitted.
+    pub(crate) fn install(mesh: &mut TestMesh, number: u32, other: u32) -> Option<Self> {
+        mesh.stop(number);
+        let Some(disk) = Self::over(&mesh.node(number).data_dir) else {
+            println!("skipped: needs root, to mount a small disk");
+            return None;
+        };
+        let config = mesh.node(number).config.clone();
+        let lines = format!("[node]\ndisk_read_only_mib = {READ_ONLY_MIB}\ndisk_resume_mib = {RESUME_MIB}\n");
+        fs::write(&config, fs::read_to_string(&config).unwrap().replacen("[node]\n", &lines, 1)).unwrap();
+        mesh.restart(number);
+        mesh.wait_caught_up(number, other);
+        Some(disk)
+    }
+
     /// Mounts the tmpfs and copies the directory's contents onto it. Returns `None` if mounting is not permitted.
     fn over(folder: &Path) -> Option<Self> {
         let aside = folder.with_extension("aside");
@@ -59,12 +75,12 @@ impl SmallDisk {
         found.f_bavail * found.f_frsize
     }
 
-    fn fill(&self) {
+    pub(crate) fn fill(&self) {
         let file = File::create(self.0.join("ballast")).unwrap();
         fallocate(&file, FallocateFlags::empty(), 0, self.free_bytes() - (LEFT_MIB << 20)).unwrap();
     }
 
-    fn make_room(&self) {
+    pub(crate) fn make_room(&self) {
         fs::remove_file(self.0.join("ballast")).unwrap();
     }
 }
@@ -83,16 +99,7 @@ fn full_disk_pauses_only_that_node_until_freed() {
     let other = (1..=4).find(|other| *other != leader).unwrap();
     // Test a validator and an observer, because they react differently.
     for number in [leader, 5] {
-        mesh.stop(number);
-        let Some(disk) = SmallDisk::over(&mesh.node(number).data_dir.clone()) else {
-            println!("skipped: needs root, to mount a small disk");
-            return;
-        };
-        let config = mesh.node(number).config.clone();
-        let lines = format!("[node]\ndisk_read_only_mib = {READ_ONLY_MIB}\ndisk_resume_mib = {RESUME_MIB}\n");
-        fs::write(&config, fs::read_to_string(&config).unwrap().replacen("[node]\n", &lines, 1)).unwrap();
-        mesh.restart(number);
-        mesh.wait_caught_up(number, other);
+        let Some(disk) = SmallDisk::install(&mut mesh, number, other) else { return };
         survives_full_disk(&mut mesh, number, other, &disk);
         // The node's data directory disappears with the tmpfs.
         mesh.kill(number);
@@ -153,7 +160,7 @@ fn state(mesh: &TestMesh, number: u32) -> Result<String, String> {
     mesh.status(number).map(|status| status.disk.state).map_err(|error| error.to_string())
 }
 
-fn is(mesh: &TestMesh, number: u32, wanted: &str) -> Result<(), String> {
+pub(crate) fn is(mesh: &TestMesh, number: u32, wanted: &str) -> Result<(), String> {
     let found = state(mesh, number)?;
     if found == wanted { Ok(()) } else { Err(found) }
 }

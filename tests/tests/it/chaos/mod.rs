@@ -18,7 +18,7 @@
 //! `tests/README.md` explains how to make `leader` and `wiped` fail on purpose.
 
 mod archive;
-mod full_disk;
+pub(crate) mod full_disk;
 mod leader;
 mod members;
 mod moved;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs};
 
+use mesh30k_api::mesh::FoundRow;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::wait_until;
@@ -62,10 +63,14 @@ impl Setup {
             .with("no_proxy", "127.0.0.1")
     }
 
-    /// Attaches the model to node 2 and an echo program to node 1. The program echoes any input except "fail".
-    fn attach(&self) -> [Background; 3] {
+    /// Attaches the model and the program `echo` to node 2, and the same program as `local` to node 1. The program
+    /// echoes any input except "fail".
+    fn attach(&self) -> [Background; 4] {
         let server = self.shell("server", 2).paste("job", MODEL_SERVER);
-        let echo = self.shell("echo", 1).paste("job", "exec mesh30k agent attach echo --no-trial -- grep -vx fail");
+        let [echo, local] = [("echo", 2), ("local", 1)].map(|(name, node)| {
+            self.shell(name, node)
+                .paste("job", &format!("exec mesh30k agent attach {name} --no-trial -- grep -vx fail"))
+        });
         let url = wait_until("the model is loaded", START_MAX, || {
             let said = server.said();
             let url = said.split_once("server is listening on ").and_then(|(_, rest)| rest.split_once('\n'));
@@ -73,11 +78,12 @@ impl Setup {
         });
         let attach = format!("exec mesh30k agent attach --model smollm2 --server {url} --no-trial");
         let model = self.shell("model", 2).paste("job", &attach);
-        wait_until("node 1 knows both agents", START_MAX, || match self.mesh.api(1).sellers(None) {
-            Ok(rows) if rows.iter().filter(|row| row.name.is_some()).count() == 2 => Ok(()),
-            other => Err(format!("{other:?}\n{}\n{}", echo.said(), model.said())),
+        let attached = || self.mesh.api(1).get::<Vec<FoundRow>>("/v1/mesh/find?capability=attached");
+        wait_until("node 1 knows all three agents", START_MAX, || match attached() {
+            Ok(rows) if rows.iter().filter(|row| row.name.is_some()).count() == 3 => Ok(()),
+            other => Err(format!("{other:?}\n{}\n{}\n{}", echo.said(), local.said(), model.said())),
         });
-        [echo, model, server]
+        [echo, local, model, server]
     }
 
     /// Follows a documentation page: saves its example programs, then runs its shell commands. A program's first line

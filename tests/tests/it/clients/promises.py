@@ -21,8 +21,12 @@ def bearer(token):
     return {"Authorization": f"Bearer {token}"}
 
 
+def api(token, path, body=None):
+    return httpx2.request("GET" if body is None else "POST", f"{API}/v1/{path}", json=body, headers=bearer(token), timeout=60)
+
+
 def spent(token):
-    return httpx2.get(f"{API}/v1/purchases/budget", headers=bearer(token)).json()["spent_uftns"]
+    return api(token, "budget").json()["spent_uftns"]
 
 
 def same(found, wanted):
@@ -55,6 +59,22 @@ async def done(mesh, tool, **arguments):
     return answer
 
 
+def tasks_are_private_to_their_token(task, token, other):
+    same([[row["id"] for row in api(each, "tasks").json()] for each in (token, other)], [[task], []])
+    for path in [f"calls/{task}", f"tasks/{task[:8]}", *(f"tasks/{task}/{view}" for view in ["parts", "parts/0/output", "timeline"])]:
+        same((path, [api(each, path).status_code for each in (token, other, "guessed")]), (path, [200, 404, 401]))
+    same(api(other, f"tasks/{task}/cancel", {}).status_code, 404)
+    # These could name the owner's blobs or escrows, raise the spending limit, or disclose a job.
+    for path in ["tasks", f"tasks/{task}/retry", f"tasks/{task}/prove"]:
+        same((path, api(token, path, {}).status_code), (path, 401))
+
+
+def owners_are_checked(token, host):
+    (owner,) = (row["account"] for row in api(token, "mesh/nodes").json() if row["node"] == host)
+    same(chat(token, model=f"smollm2@{owner}").model, f"smollm2@{owner}")
+    refused(404, "called smollm2@", token, model=f"smollm2@{api(token, 'budget').json()['account']}")
+
+
 def chats_are_idempotent_and_refusals_are_free():
     token, poor = shell("mesh30k token new once --spend 5"), shell("mesh30k token new poor --spend 0.001")
     key = {"Idempotency-Key": "first"}
@@ -69,12 +89,14 @@ def chats_are_idempotent_and_refusals_are_free():
     refused(401, "token", "guessed")
     refused(422, "0.001000 FTNS", poor)
     same((spent(token), spent(poor)), (reply.mesh30k["cost_uftns"], 0))
-    same(httpx2.get(f"{API}/v1/purchases/{reply.id.removeprefix('chatcmpl-')}", headers=bearer(poor)).status_code, 404)
+    task = reply.id.removeprefix("chatcmpl-")
+    tasks_are_private_to_their_token(task, token, poor)
+    owners_are_checked(token, api(token, f"tasks/{task}/parts").json()[0]["result"]["run"]["host"])
     shell("mesh30k token revoke once")
     refused(401, "token", token)
 
 
-async def concurrent_tasks_are_paid_once_and_failures_cost_fees():
+async def concurrent_tasks_are_paid_once_and_local_ones_are_free():
     token = shell("mesh30k token new many --spend 5")
     http = httpx2.AsyncClient(headers=bearer(token), timeout=60)
     async with http, Client(streamable_http_client(f"{API}/mcp", http_client=http)) as mesh:
@@ -82,11 +104,16 @@ async def concurrent_tasks_are_paid_once_and_failures_cost_fees():
         same([task["output"].strip() for task in tasks], list("abca"))
         same(tasks[3], tasks[0])
         cost = sum(task["bill"]["cost_uftns"] for task in tasks[:3])
+        assert all(task["bill"]["payment"] for task in tasks), tasks
         same(spent(token), cost)
         council = await done(mesh, "council", question="yes", seconds=4)
         assert [group["answer"].strip() for group in council["groups"]] == ["yes"], council
+        free = await done(mesh, "ask", agent="local", question="d")
+        same((free["output"].strip(), free["bill"]["cost_uftns"], free["bill"]["payment"], spent(token)), ("d", 0, None, cost))
         failure = await call(mesh, "ask", agent="echo", question="fail")
-        assert "not done" in failure and 0 < spent(token) - cost < 10_000, (failure, spent(token), cost)
+        failed, *earlier = api(token, "tasks").json()
+        assert f"task {failed['id'][:8]} failed" in failure, failure
+        same((len(earlier), spent(token) - cost), (4, failed["bill"]["cost_uftns"] + failed["bill"]["fees_uftns"]))
         return (await done(mesh, "balance"))["account"]
 
 
@@ -111,7 +138,7 @@ async def legacy_client_without_token_is_read_only(account):
 
 
 async def main():
-    account = await concurrent_tasks_are_paid_once_and_failures_cost_fees()
+    account = await concurrent_tasks_are_paid_once_and_local_ones_are_free()
     await legacy_client_without_token_is_read_only(account)
 
 

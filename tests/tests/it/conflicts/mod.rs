@@ -14,15 +14,15 @@ use mesh30k_api::harness::{Fault, Injection};
 use mesh30k_api::mesh::AgentRow;
 use mesh30k_arrival_core::event::{EventKind, Strategy};
 use mesh30k_client::events::{self, EventRequest};
-use mesh30k_ledger::codec::decode;
-use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{AgentClass, AgentId, Hash};
 use mesh30k_membership_core::conflict::Observation;
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tasks::paid_cat;
 use mesh30k_tests::wait::wait_until;
-use serde_json::Value;
+
+use crate::tasks::{MESH_FAILED, Requester};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// Delay between queries to a coordinator. It keeps the test within the coordinator's rate limit.
@@ -36,7 +36,7 @@ fn only_dishonest_agents_are_quarantined() {
     let all = machines(&mesh);
     let of = |host| all.iter().filter(|row| row.host.0 == host).map(|row| row.agent).collect::<Vec<_>>();
     let (first, second, third) = (of(1), of(2), of(3));
-    let (honest, forger, probed, lost, cheat, loud) = (first[0], second[0], second[1], second[2], third[0], third[1]);
+    let (honest, probed, lost, loud) = (first[0], second[1], second[2], third[1]);
     // These faults take longest to detect, so inject them first and check them last.
     set_fault(&mesh, 2, &[probed], Some(Fault::WrongOutput));
     set_fault(&mesh, 2, &[lost], Some(Fault::WrongContext));
@@ -44,7 +44,8 @@ fn only_dishonest_agents_are_quarantined() {
 
     accuse(&mesh, honest, "dismissed");
     wrong_digest_is_excluded(&mesh, honest, loud);
-    false_outputs_are_not_returned(&mesh, &shell, honest, cheat, forger);
+    let cheat = false_receipt_is_proven(&mesh, loud);
+    let forger = forged_output_needs_an_operator(&mesh, &shell, honest);
     wait_for(&mesh, &[probed], "quarantined");
     assert!(matches!(wait_for(&mesh, &of(4), "upheld").case.conflict.observation, Observation::Paradox { .. }));
     assert!(matches!(wait_for(&mesh, &[lost], "released").case.conflict.observation, Observation::Context { .. }));
@@ -94,23 +95,41 @@ fn wrong_digest_is_excluded(mesh: &TestMesh, honest: AgentId, liar: AgentId) {
     wait_for(mesh, &[liar], "quarantined");
 }
 
-fn false_outputs_are_not_returned(mesh: &TestMesh, shell: &Shell, honest: AgentId, cheat: AgentId, forger: AgentId) {
-    let work = |agent: AgentId| {
-        let opened: Value =
-            serde_json::from_str(&shell.run_ok("--json task open hello --text you --key alice")).unwrap();
-        let escrow = opened["escrow"].as_str().unwrap();
-        shell.run_ok(&format!("task work {escrow} hello --text you --agent {agent} --key alice"));
-        let row = mesh.api(1).task_receipts(&escrow.parse().unwrap()).unwrap().remove(0);
-        decode::<TaskReceipt>(&hex::decode(row.receipt_hex).unwrap(), 1 << 10).unwrap().report
+/// The fault of the agent `loud` also makes its host, node 3, lie about tasks. Returns the agent that signed the lie.
+fn false_receipt_is_proven(mesh: &TestMesh, loud: AgentId) -> AgentId {
+    // Otherwise `loud` itself could be asked to sign.
+    wait_until("the requester knows of the quarantine", MINUTE, || match held(mesh, 4)? {
+        agents if agents.contains(&loud) => Ok(()),
+        agents => Err(format!("{agents:?}")),
+    });
+    let user = Requester::at(mesh, 4);
+    let refused = user.exits(MESH_FAILED, "task run toolbox.wasm --host 3 --text you -- upper", "false result");
+    assert_eq!(refused.stdout, "");
+    user.ok(&format!("task prove {}", user.tasks()[0].id));
+    disputed_receipt(mesh, 3, "quarantined").case.conflict.agent
+}
+
+/// Waits until a conflict about a receipt of the validator `host` is in `state`.
+#[track_caller]
+fn disputed_receipt(mesh: &TestMesh, host: u64, state: &str) -> ConflictRow {
+    let is_it = |row: &ConflictRow| {
+        let receipt = row.case.conflict.observation.receipt();
+        row.case.state() == state && receipt.is_some_and(|receipt| receipt.report.host.0 == host)
     };
-    let truth = work(honest).output;
-    for (number, agent, fault) in [(3, cheat, Fault::WrongOutput), (2, forger, Fault::Forge)] {
-        set_fault(mesh, number, &[agent], Some(fault));
-        let paid = work(agent);
-        assert!(paid.agent != agent && paid.output == truth, "{fault:?}: {paid:?}");
-    }
-    wait_for(mesh, &[cheat], "quarantined");
-    let id = wait_for(mesh, &[forger], "open").id().to_string();
+    wait_until(&format!("a receipt of node {host} is disputed"), MINUTE, || {
+        let rows = cases(mesh)?;
+        rows.iter().find(|row| is_it(row)).cloned().ok_or_else(|| format!("{rows:?}"))
+    })
+}
+
+/// Node 1 signs the true output and delivers another. Returns the agent that signed.
+fn forged_output_needs_an_operator(mesh: &TestMesh, shell: &Shell, honest: AgentId) -> AgentId {
+    set_host_fault(mesh, 1, Some(Fault::Forge));
+    // A requester that verifies a part uses its own output, and never looks at the delivered one.
+    let unverified = "task run toolbox.wasm --host 1 --verify never --text me -- upper";
+    assert_eq!(Requester::at(mesh, 4).ok(unverified), "ME");
+    let conflict = disputed_receipt(mesh, 1, "open");
+    let (id, forger) = (conflict.id().to_string(), conflict.case.conflict.agent);
     let listed = shell.run_ok("conflict list");
     assert!(listed.lines().any(|row| row.contains("urgent") && row.contains("output hash mismatch")), "{listed}");
     assert!(shell.run_ok(&format!("conflict show {id}")).contains("not backed by independent evidence"));
@@ -121,10 +140,12 @@ fn false_outputs_are_not_returned(mesh: &TestMesh, shell: &Shell, honest: AgentI
     let shown = shell.run_ok(&format!("conflict show {id}"));
     assert!(shown.contains("quarantined by an operator"), "{shown}");
     eprintln!("{listed}{shown}");
-    set_fault(mesh, 2, &[forger], None);
-    wait_until("a task that names it goes to another", MINUTE, || {
-        if work(forger).agent == forger { Err("it did the task".to_owned()) } else { Ok(()) }
+    set_host_fault(mesh, 1, None);
+    wait_until("another agent of the host signs", MINUTE, || {
+        let run = paid_cat(&mesh.wallet("alice", 2), &[mesh.id(1)], b"you")?;
+        if run.agent == Some(forger) { Err("it did the task".to_owned()) } else { Ok(()) }
     });
+    forger
 }
 
 fn machines(mesh: &TestMesh) -> Vec<AgentRow> {
@@ -141,6 +162,14 @@ fn inject(mesh: &TestMesh, number: u32, inject: &Injection) -> Result<(), String
 
 fn set_fault(mesh: &TestMesh, number: u32, agents: &[AgentId], fault: Option<Fault>) {
     inject(mesh, number, &Injection::Fault { agents: agents.to_vec(), fault }).unwrap();
+}
+
+/// Sets or clears a fault for all sandboxed jobs of a node. The agent that carries it runs no tasks, so its quarantine
+/// after a probe changes nothing.
+pub(crate) fn set_host_fault(mesh: &TestMesh, number: u32, fault: Option<Fault>) {
+    let host = mesh.id(number);
+    let relay = machines(mesh).into_iter().find(|row| row.host == host && row.class == AgentClass::A).unwrap();
+    set_fault(mesh, number, &[relay.agent], fault);
 }
 
 fn broadcast(mesh: &TestMesh, agents: &[AgentId]) -> Result<EventReport, String> {

@@ -10,13 +10,13 @@ use mesh30k_api::events::EventReport;
 use mesh30k_api::mesh::{AgentRow, SectorRow};
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_client::events::{self, EventRequest};
-use mesh30k_client::tasks::{self, Module, TaskOrder};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AgentClass, NodeId};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tasks::paid_cat;
 use mesh30k_tests::wait::{Stopwatch, wait_until};
 use rustix::process::Signal;
 
@@ -66,9 +66,10 @@ fn mesh_recovers_from_kills_within_slo() {
     let query_node = 1;
     let _counter = attach_counter(&shell_at(&mesh, query_node));
     let (is_over, alice) = (Arc::new(AtomicBool::new(false)), mesh.wallet("alice", query_node));
+    let hosts: Vec<NodeId> = mesh.others(query_node).into_iter().map(|number| mesh.id(number)).collect();
     let buyer = thread::spawn({
         let is_over = Arc::clone(&is_over);
-        move || buy(&alice, &is_over)
+        move || buy(&alice, &hosts, &is_over)
     });
     let agents = mesh.api(query_node).get("/v1/mesh/agents?limit=10000").unwrap();
     let mut soak = Soak {
@@ -101,11 +102,10 @@ fn mesh_recovers_from_kills_within_slo() {
     );
 }
 
-fn buy(wallet: &Wallet, is_over: &AtomicBool) -> (u32, u32) {
+fn buy(wallet: &Wallet, hosts: &[NodeId], is_over: &AtomicBool) -> (u32, u32) {
     let (mut done, mut failed) = (0, 0);
     while !is_over.load(Ordering::Relaxed) {
-        let order = TaskOrder::new(Module::Named("hello".to_owned()), vec![wall_us().to_string().into_bytes()]);
-        match tasks::run(wallet, &order, &|_| ()).inspect_err(|error| eprintln!("a task: {error:?}")) {
+        match paid_cat(wallet, hosts, b"hello").inspect_err(|error| eprintln!("a task: {error}")) {
             Ok(_) => done += 1,
             Err(_) => failed += 1,
         }

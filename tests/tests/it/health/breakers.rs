@@ -30,8 +30,12 @@ fn manual_breaker_blocks_work_and_survives_restart() {
         cascade(&operator, 3).and_then(|report| if report.ready > 0 { Ok(report) } else { Err(format!("{report:?}")) })
     });
     assert!(report.ready <= free.len() as u64 && report.transit >= barred.len() as u64, "{report:?}");
-    let worker = wait_until("a task is done", TIMEOUT, || task(&alice, Some(barred[0].agent)));
-    assert!(free.iter().any(|row| row.agent == worker), "agent {worker} did it: {agents:?}");
+    let workers: Vec<_> = wait_until("a task is done", TIMEOUT, || {
+        let attempts = [1, 2, 3].map(|host| task(&net.mesh, host));
+        let workers: Vec<_> = attempts.iter().flatten().copied().collect();
+        if workers.is_empty() { Err(format!("{attempts:?}")) } else { Ok(workers) }
+    });
+    assert!(workers.iter().all(|worker| free.iter().any(|row| row.agent == *worker)), "{workers:?} of {agents:?}");
 
     shell.run_ok("breaker close cluster:0-0 --reason over");
     is_refused("sign it again", || give(&open));
@@ -42,7 +46,7 @@ fn manual_breaker_blocks_work_and_survives_restart() {
         |seen: &super::HealthReport| matches!(&seen.breakers[..], [one] if one.reason == "rewiring");
     net.sees("both orders have spread", is_only_the_sector);
     is_refused("the breaker of sector:0 is open", || cascade(&operator, 3));
-    is_refused("the breaker of sector:0 is open", || task(&alice, None));
+    is_refused("the breaker of sector:0 is open", || task(&net.mesh, 3));
     let journal = unwrapped(&shell.run_ok("log"));
     assert!(journal.contains("operator command: over"), "{journal}");
 

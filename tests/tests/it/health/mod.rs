@@ -13,7 +13,6 @@ use mesh30k_api::events::EventReport;
 use mesh30k_api::health::HealthReport;
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_client::events::{self, EventRequest};
-use mesh30k_client::tasks::{self, Module, TaskOrder};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::AgentId;
@@ -22,6 +21,7 @@ use mesh30k_testnet::process::NodeProcess;
 use mesh30k_testnet::size::Size;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::program::program;
+use mesh30k_tests::tasks::paid_cat;
 use mesh30k_tests::wait::wait_until;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -91,10 +91,10 @@ fn cascade(operator: &Wallet, priority: u8) -> Result<EventReport, String> {
     events::run(operator, &order, TIMEOUT).map(|(_, report)| report).map_err(|error| error.to_string())
 }
 
-/// Runs a task that prefers `agent`, and returns the agent that ran it.
-fn task(payer: &Wallet, agent: Option<AgentId>) -> Result<AgentId, String> {
-    let order = TaskOrder { agent, ..TaskOrder::new(Module::Named("hello".into()), vec![vec![7]]) };
-    tasks::run(payer, &order, &|_| {}).map(|done| done.parts[0].agent).map_err(|error| format!("{error:?}"))
+/// Has validator `host` run a task for the next validator. Returns the agent that was paid.
+fn task(mesh: &TestMesh, host: u32) -> Result<AgentId, String> {
+    let run = paid_cat(&mesh.wallet("alice", host % 3 + 1), &[mesh.id(host)], b"hello")?;
+    Ok(run.agent.unwrap())
 }
 
 /// Retries `attempt` until its error contains `words`. Panics if it ever succeeds.

@@ -53,7 +53,7 @@ fn modes_are_entered_enforced_and_left_in_order() {
 /// Runs all steps forwards and then backwards. Returns each step's start time in seconds and its number of running
 /// agents.
 fn walk(net: &mut GrownMesh, begun: Stopwatch) -> Vec<(f64, u32)> {
-    let [operator, alice] = ["operator", "alice"].map(|name| net.mesh.wallet(name, 1));
+    let operator = net.mesh.wallet("operator", 1);
     let mut alive = Vec::new();
     for (hosts, agents, mode) in STEPS.into_iter().chain(STEPS.into_iter().rev().skip(1)) {
         net.keep(hosts);
@@ -69,9 +69,9 @@ fn walk(net: &mut GrownMesh, begun: Stopwatch) -> Vec<(f64, u32)> {
             report => Err(format!("{report:?}")),
         });
         if mode >= DegradedSevere {
-            is_refused(&name, || task(&alice, None));
+            is_refused(&name, || task(&net.mesh, 3));
         } else {
-            wait_until("a task is done", TIMEOUT, || task(&alice, None));
+            wait_until("a task is done", TIMEOUT, || task(&net.mesh, 3));
         }
         eprintln!("{agents} agents: noticed after {noticed:.0?}, {mode} after {entered:.0?}, {ready} ready");
         thread::sleep(STEP_MIN.saturating_sub(since.elapsed()));

@@ -7,6 +7,7 @@ use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
 
 use super::people::{People, made, words};
+use crate::tasks::MESH_FAILED;
 
 /// The timeout for the auction to close after its reveal phase has started.
 const CLOSED_MAX: Duration = Duration::from_secs(90);
@@ -22,7 +23,7 @@ fn kept(people: &People<'_>, key: &str) -> usize {
 
 /// Submits bids from nodes 1 to 3 and checks that their prices stay hidden. Returns the auction id.
 pub(crate) fn bids_are_sealed(people: &People<'_>) -> String {
-    let open = ["market", "auction", "open", "hello", "--max-price", "2", "--key", "alice"];
+    let open = ["market", "auction", "open", "toolbox.wasm", "--max-price", "2", "--key", "alice"];
     let auction = made(&people.json(&[&open[..], &["--bid-seconds", "20", "--open-seconds", "20"]].concat()));
     let bid = |price: &str, key: &str| {
         ["market", "auction", "bid", &auction, "--price", price, "--carbon", "1g", "--key", key].map(str::to_owned)
@@ -81,12 +82,14 @@ pub(crate) fn best_bidder_runs_task(people: &People<'_>, auction: &str) {
     assert!(people.done(&["market", "auction", "list", "--all"]).contains("over, won"));
     let said = people.done(&["market", "auction", "show", auction]);
     assert!(said.contains("won by") && said.contains("0.400000 FTNS") && said.contains("expecting 1"), "{said}");
-    let done = people.json(&["task", "work", auction, "hello", "--key", "alice"]);
-    let host = done["parts"][0]["host"].as_u64().unwrap();
-    assert_eq!(people.number_of(host), 2, "{done}");
-    assert_eq!(done["receipts_verified"], 1, "{done}");
+    let work = ["--json", "task", "run", "toolbox.wasm", "--escrow", auction, "--key", "alice", "--", "true"];
+    let done: Value = serde_json::from_str(&people.done(&work)).unwrap();
+    let run = &done["parts"][0]["result"]["run"];
+    assert_eq!(people.number_of(run["host"].as_u64().unwrap()), 2, "{done}");
+    assert_eq!(run["is_verified"], true, "{done}");
     assert_eq!(show(people, auction)["escrow"]["status"], "settled");
-    people.misused(&["task", "work", auction, "hello", "--key", "alice"], "already paid");
+    let again = people.run(&work);
+    assert!(again.code == Some(MESH_FAILED) && again.stderr.contains("escrow"), "{again:?}");
     assert_eq!(kept(people, &people.operator(3)), 1);
     let reputations = [1, 2, 3].map(|number| people.reputation(&people.operator(number)));
     assert_eq!(

@@ -1,7 +1,6 @@
-//! Auction, claim and contribution commands against a small mesh of real processes.
+//! Auction and contribution commands against a small mesh of real processes.
 
 mod auctions;
-mod claims;
 mod contributions;
 mod people;
 
@@ -10,7 +9,7 @@ use mesh30k_tests::mesh::TestMesh;
 use people::People;
 
 #[test]
-fn auctions_claims_and_contributions_are_paid() {
+fn auctions_and_contributions_are_paid() {
     let home = tempfile::tempdir().unwrap();
     let mesh = TestMesh::start_for_voting(3, 3, 30);
     let people = People::new(home.path(), &mesh);
@@ -19,8 +18,4 @@ fn auctions_claims_and_contributions_are_paid() {
     contributions::attested_work_is_paid(&people);
     auctions::bids_are_opened(&people, &auction);
     auctions::best_bidder_runs_task(&people, &auction);
-    claims::panel_rules_for_either_side(&people);
-    claims::failed_task_is_cancelled_automatically(&people);
-    claims::undisputed_claim_is_paid(&people);
-    claims::only_opener_can_cancel_task(&people);
 }

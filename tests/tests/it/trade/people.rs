@@ -3,9 +3,6 @@
 use std::path::Path;
 
 use mesh30k_api::status::Status;
-use mesh30k_client::ApiClient;
-use mesh30k_client::wallet::Wallet;
-use mesh30k_keys::identity::read_account_key;
 use mesh30k_tests::cli::{CommandOutput, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use serde_json::Value;
@@ -18,19 +15,12 @@ pub(crate) struct People<'a> {
 
 impl<'a> People<'a> {
     pub(crate) fn new(home: &'a Path, mesh: &'a TestMesh) -> Self {
-        Self { mesh, home, shell: Shell::of(home, mesh) }
+        Self { mesh, home, shell: Shell::of(home, mesh).with_wasi_programs() }
     }
 
     /// Returns the path of a node's account key.
     pub(crate) fn operator(&self, number: u32) -> String {
         self.mesh.node(number).data_dir.join("keys/account.key").to_str().unwrap().to_owned()
-    }
-
-    /// Returns a wallet for a node's account.
-    pub(crate) fn operators_wallet(&self, number: u32) -> Wallet {
-        let key = read_account_key(Path::new(&self.operator(number))).unwrap();
-        // Use the default timeout, because wallet requests may long-poll for finality.
-        Wallet::open(ApiClient::new(&self.mesh.node(number).api_url()), key).unwrap()
     }
 
     pub(crate) fn run(&self, words: &[&str]) -> CommandOutput {
@@ -67,10 +57,6 @@ impl<'a> People<'a> {
 
     pub(crate) fn reputation(&self, account: &str) -> u64 {
         self.json(&["contribution", "reputation", account])["reputation"].as_u64().unwrap()
-    }
-
-    pub(crate) fn balance(&self, account: &str) -> u64 {
-        self.json(&["ledger", "balance", account])["balance_uftns"].as_u64().unwrap()
     }
 
     /// Returns the number of the node whose ledger id is `id`.

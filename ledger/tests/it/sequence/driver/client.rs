@@ -2,6 +2,7 @@
 
 use crate::common::{agent_key, key, operator};
 use mesh30k_ledger::features::accounts::Declaration;
+use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::features::market::ListingKind;
 use mesh30k_ledger::features::purpose::Purpose;
@@ -9,9 +10,8 @@ use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
-    Attested, ClaimDisputed, ClaimRuled, ContentRegistered, ContributionAttested, ContributionClaimed, Declared,
-    Effect, Frozen, HostRegistered, Operation, PartClaimed, Proposed, QuotaOffered, QuotaTaken, SavingAttested,
-    SavingClaimed, UseBought,
+    Attested, ContentRegistered, ContributionAttested, ContributionClaimed, Declared, Effect, Frozen, HostRegistered,
+    Operation, Proposed, QuotaOffered, QuotaTaken, SavingAttested, SavingClaimed, UseBought,
 };
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::signing::ChainContext;
@@ -37,6 +37,9 @@ pub struct Agent {
 pub struct Task {
     pub id: TxId,
     pub opener: AccountId,
+    pub manager: AccountId,
+    /// The maximum price of a part.
+    pub amount: u64,
     pub task: Hash,
     pub module: Hash,
     pub parts: u32,
@@ -91,9 +94,7 @@ pub struct Client {
     pub contributions: Vec<Hash>,
     /// Declarations that are waiting for attestation.
     pub declarations: Vec<(AccountId, Declaration)>,
-    pub claims: Vec<(TxId, u32, AccountId)>,
-    /// Disputed claims, with the panel members that have not ruled yet.
-    pub disputes: Vec<(TxId, u32, Vec<AccountId>)>,
+    pub mandates: Vec<Mandate>,
     pub auctions: Vec<AuctionModel>,
     pub bids: Vec<Bid>,
     /// Auctions won by nodes, as (winning bid, task) pairs.
@@ -142,8 +143,7 @@ impl Client {
             bought: Vec::new(),
             contributions: Vec::new(),
             declarations: Vec::new(),
-            claims: Vec::new(),
-            disputes: Vec::new(),
+            mandates: Vec::new(),
             auctions: Vec::new(),
             bids: Vec::new(),
             won: Vec::new(),
@@ -185,7 +185,9 @@ impl Client {
         self.traded(tx, id, effect);
         match (&tx.op, effect) {
             (Operation::EscrowOpen(op), _) => {
-                let task = Task { id, opener: tx.account, task: op.task, module: op.module, parts: op.parts };
+                let opener = op.mandate.as_ref().map_or(tx.account, |mandate| mandate.terms.payer);
+                let (manager, amount) = (tx.account, op.amount_per_part.0);
+                let task = Task { id, opener, manager, amount, task: op.task, module: op.module, parts: op.parts };
                 remember(&mut self.tasks, task);
             }
             (Operation::RegisterHost(op), Effect::HostRegistered(HostRegistered { node, first_agent, .. })) => {
@@ -197,20 +199,10 @@ impl Client {
                 }
             }
             (_, Effect::Proposed(Proposed { proposal, .. })) => remember(&mut self.proposals, *proposal),
-            (Operation::ClaimPart(_), Effect::PartClaimed(PartClaimed { escrow, part, .. })) => {
-                let opener = self.tasks.iter().find(|task| task.id == *escrow).map(|task| task.opener);
-                remember(&mut self.claims, (*escrow, *part, opener.unwrap_or(tx.account)));
+            (Operation::EscrowDelegate(op), _) => {
+                self.tasks.iter_mut().filter(|task| task.id == op.escrow).for_each(|task| task.manager = op.manager);
             }
-            (_, Effect::ClaimDisputed(ClaimDisputed { escrow, part, .. })) => {
-                self.claims.retain(|(id, at, _)| (id, at) != (escrow, part));
-            }
-            (_, Effect::ClaimRuled(ClaimRuled { escrow, part, decided: true, .. })) => self.settled(escrow, *part),
-            (_, Effect::ClaimRuled(ClaimRuled { escrow, part, .. })) => {
-                let known = self.disputes.iter_mut().find(|(id, at, _)| (id, at) == (escrow, part));
-                if let Some((_, _, panel)) = known {
-                    panel.retain(|reviewer| *reviewer != tx.account);
-                }
-            }
+            (Operation::EscrowCancel(op), _) => self.refunded(&op.escrow),
             (Operation::DeclarePurpose(op), _) => {
                 remember(&mut self.declared, op.escrow);
                 match op.purpose {
@@ -250,28 +242,23 @@ impl Client {
 
     pub fn fell_due(&mut self, event: &DueEvent) {
         match event {
-            DueEvent::EscrowRefunded { escrow, .. } => {
-                self.tasks.retain(|task| task.id != *escrow);
-                self.won.retain(|(_, task)| task.id != *escrow);
-                self.deliveries.retain(|(order, ..)| order != escrow);
-                self.disasters.retain(|(id, _)| id != escrow);
-                self.luxuries.retain(|(id, _)| id != escrow);
-            }
+            DueEvent::EscrowRefunded { escrow, .. } => self.refunded(escrow),
             DueEvent::AuctionClosed { auction, winner: Some(winner), .. } => self.node_won(auction, winner),
             DueEvent::Proposal { proposal, status } if *status != ProposalStatus::Succeeded => {
                 self.proposals.retain(|known| known != proposal);
             }
-            DueEvent::ClaimPaid { escrow, part, .. } => {
-                self.claims.retain(|(id, at, _)| (id, at) != (escrow, part));
-            }
-            DueEvent::PanelDrawn { escrow, part, panel } => {
-                remember(&mut self.disputes, (*escrow, *part, panel.clone()));
-            }
-            DueEvent::ClaimLapsed { escrow, part } => self.settled(escrow, *part),
             DueEvent::ListingEnded { listing, .. } => self.listings.retain(|offer| offer.id != *listing),
             DueEvent::FreezeEnded { scope } => self.frozen.retain(|known| known != scope),
             _ => {}
         }
+    }
+
+    fn refunded(&mut self, escrow: &TxId) {
+        self.tasks.retain(|task| task.id != *escrow);
+        self.won.retain(|(_, task)| task.id != *escrow);
+        self.deliveries.retain(|(order, ..)| order != escrow);
+        self.disasters.retain(|(id, _)| id != escrow);
+        self.luxuries.retain(|(id, _)| id != escrow);
     }
 
     /// Tracks pending declarations and removes them once they are attested.
@@ -286,10 +273,6 @@ impl Client {
             }
             _ => {}
         }
-    }
-
-    fn settled(&mut self, escrow: &TxId, part: u32) {
-        self.disputes.retain(|(id, at, _)| (id, *at) != (escrow, part));
     }
 }
 

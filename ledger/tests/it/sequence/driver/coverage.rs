@@ -5,8 +5,8 @@ use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::features::market::Safety;
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::operation::{
-    Attested, ClaimRuled, Declared, Effect, EmergencySignalled, ListingReviewed, PartReleased, QuotaReserved,
-    QuotaTaken, SavingAttested,
+    Attested, Declared, Effect, EmergencySignalled, ListingReviewed, PartReleased, QuotaReserved, QuotaTaken,
+    SavingAttested,
 };
 use mesh30k_ledger::outcome::DueEvent;
 use mesh30k_ledger::types::Uftns;
@@ -28,7 +28,7 @@ impl Coverage {
         self.count(of_event(event));
     }
 
-    /// Records the outcome of an auctioned task.
+    /// Records a case that only the auditor can recognise.
     pub fn learned(&mut self, label: &'static str) {
         self.count(label);
     }
@@ -54,6 +54,12 @@ const ALL: &[&str] = &[
     "payment",
     "escrow opened",
     "escrow cancelled",
+    "escrow delegated",
+    "mandate used again",
+    "released by manager",
+    "price capped by quota",
+    "carbon charge capped",
+    "false receipt proven",
     "part released",
     "credits withheld",
     "host registered",
@@ -73,12 +79,6 @@ const ALL: &[&str] = &[
     "credits issued",
     "credits transferred",
     "credits retired",
-    "part claimed",
-    "claim disputed",
-    "first ruling, for the worker",
-    "first ruling, for the opener",
-    "decided for the worker",
-    "decided for the opener",
     "auction opened",
     "bid sealed",
     "bid opened",
@@ -124,9 +124,6 @@ const ALL: &[&str] = &[
     "due: escrow refunded",
     "due: freeze ended",
     "due: schedule paid",
-    "due: panel drawn",
-    "due: claim paid undisputed",
-    "due: claim lapsed without decision",
     "due: auction won",
     "due: auction without winner",
     "due: quarter ended",
@@ -140,23 +137,18 @@ const ALL: &[&str] = &[
     "due: host paid",
     "order served as expected",
     "order served unexpectedly",
-    "order served, contested",
-    "order never served",
-    "order never served, excused",
 ];
 
-/// Labels that the generator does not reach reliably yet. There are three causes:
+/// Labels that the generator does not reach reliably yet. There are two causes:
 ///
 /// - Only unauthorised accounts try to rotate host and agent keys.
 /// - Too few accounts vote.
-/// - Auctioned tasks are rarely disputed and then paid. `ledger/tests/it/calibration.rs` covers that case.
 const RARE_LABELS: &[&str] = &[
     "host key rotated",
     "agent key rotated",
     "due: proposal queued",
     "due: proposal executed",
     "due: proposal vetoed",
-    "order served, contested",
 ];
 
 const fn of_effect(effect: &Effect) -> &'static str {
@@ -167,6 +159,7 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::PartReleased(PartReleased { price: Price { royalty: Uftns(1..), .. }, .. }) => "royalty set aside",
         Effect::PartReleased(_) => "part released",
         Effect::EscrowCancelled(_) => "escrow cancelled",
+        Effect::EscrowDelegated(_) => "escrow delegated",
         Effect::HostRegistered(_) => "host registered",
         Effect::Proposed(_) => "proposed",
         Effect::Voted(_) => "voted",
@@ -184,12 +177,6 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::SavingAttested(_) => "credits issued",
         Effect::CreditsTransferred(_) => "credits transferred",
         Effect::CreditsRetired(_) => "credits retired",
-        Effect::PartClaimed(_) => "part claimed",
-        Effect::ClaimDisputed(_) => "claim disputed",
-        Effect::ClaimRuled(ClaimRuled { pay: true, decided: false, .. }) => "first ruling, for the worker",
-        Effect::ClaimRuled(ClaimRuled { pay: false, decided: false, .. }) => "first ruling, for the opener",
-        Effect::ClaimRuled(ClaimRuled { pay: true, decided: true, .. }) => "decided for the worker",
-        Effect::ClaimRuled(ClaimRuled { pay: false, decided: true, .. }) => "decided for the opener",
         Effect::AuctionOpened(_) => "auction opened",
         Effect::BidSealed(_) => "bid sealed",
         Effect::BidOpened(_) => "bid opened",
@@ -243,9 +230,6 @@ const fn of_event(event: &DueEvent) -> &'static str {
         DueEvent::EscrowRefunded { .. } => "due: escrow refunded",
         DueEvent::FreezeEnded { .. } => "due: freeze ended",
         DueEvent::SchedulePaid { .. } => "due: schedule paid",
-        DueEvent::PanelDrawn { .. } => "due: panel drawn",
-        DueEvent::ClaimPaid { .. } => "due: claim paid undisputed",
-        DueEvent::ClaimLapsed { .. } => "due: claim lapsed without decision",
         DueEvent::AuctionClosed { winner: Some(_), .. } => "due: auction won",
         DueEvent::AuctionClosed { winner: None, .. } => "due: auction without winner",
         DueEvent::QuarterEnded { .. } => "due: quarter ended",

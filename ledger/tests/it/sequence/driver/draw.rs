@@ -5,12 +5,13 @@ use super::client::{Agent, Client, Task, one};
 use crate::common::{agents, id_of, key, operator};
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt, TaskReport, carbon_ug};
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind};
+use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
     BatchTransfer, EscrowCancel, EscrowOpen, EscrowRelease, Freeze, Operation, Propose, RegisterHost, Thaw, Transfer,
     TransferItem, Vote,
 };
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::types::{AccountId, Capabilities, Hash, NodeId, Scope, SectorId, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Capabilities, Hash, NodeId, Scope, SectorId, TimeMs, Uftns};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
@@ -41,9 +42,11 @@ impl Client {
                 96..98 => Some(self.move_credits(rng)),
                 98..99 => Some(self.retire(rng)),
                 99..100 => self.offend(rng),
-                100..106 | 150..153 => self.claim(rng),
-                106..108 => self.dispute(rng),
-                108..112 => self.rule(rng),
+                100..106 | 159..169 | 240..246 => self.release(rng),
+                106..112 | 153..159 => self.spend_mandate(rng),
+                150..153 => self.delegate(rng),
+                236..237 => self.accuse(rng),
+                237..240 => self.cancel(rng),
                 112..115 => Some(self.open_auction(rng)),
                 115..121 | 276..282 => self.seal(rng),
                 121..127 => self.unseal(rng),
@@ -56,8 +59,6 @@ impl Client {
                 138..142 => self.buy(rng),
                 142..144 => self.rate(rng),
                 144..150 => self.rotate(rng),
-                153..159 => self.dispute(rng),
-                159..169 => self.rule(rng),
                 169..170 => Some(self.anchor(rng)),
                 170..174 => Some(self.offer_quota(rng)),
                 174..178 => self.take_quota(rng),
@@ -73,8 +74,6 @@ impl Client {
                 226..230 => self.rate_order(rng),
                 // Freezes last only seconds, so pick `thaw` often enough to hit an active freeze.
                 230..236 => self.thaw(rng),
-                236..240 => self.dispute(rng),
-                240..246 => self.rule(rng),
                 246..249 => self.collect(rng),
                 249..250 => Some(if rng.random() { self.declare_hardware(rng) } else { self.move_node(rng) }),
                 250..251 => self.cancel(rng),
@@ -118,6 +117,7 @@ impl Client {
             amount_per_part: small(rng),
             reserve_per_part: reserve(rng),
             release_deadline: self.now.plus_ms(rng.random_range(0..longest_ms)),
+            mandate: None,
         };
         let from = if rich { self.well_off(rng) } else { self.random_sender(rng) };
         Draft { from, op: Operation::EscrowOpen(op) }
@@ -125,23 +125,34 @@ impl Client {
 
     fn cancel(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let task = one(&self.tasks, rng)?;
-        let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.owner(&task.opener)? };
+        let from = self.mover(rng, &task)?;
         Some(Draft { from, op: Operation::EscrowCancel(EscrowCancel { escrow: task.id }) })
     }
 
     fn release(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        let (escrow, opener, _, receipt) = self.receipt(rng)?;
-        let from = if rng.random_ratio(1, 20) { self.random_sender(rng) } else { self.owner(&opener)? };
-        Some(Draft { from, op: Operation::EscrowRelease(EscrowRelease { escrow, receipt }) })
+        let (task, receipt) = self.receipt(rng)?;
+        let op = EscrowRelease { escrow: task.id, receipt };
+        Some(Draft { from: self.mover(rng, &task)?, op: Operation::EscrowRelease(op) })
     }
 
-    /// Returns a receipt for a random part of a known task, with the escrow, the opener and the worker's node.
-    pub fn receipt(&self, rng: &mut ChaCha8Rng) -> Option<(TxId, AccountId, NodeId, TaskReceipt)> {
+    /// Returns the escrow's opener or manager, or sometimes a stranger.
+    pub fn mover(&self, rng: &mut ChaCha8Rng, task: &Task) -> Option<SecretKey> {
+        match rng.random_range(0..20) {
+            0 => Some(self.random_sender(rng)),
+            1..10 => self.signer(&task.opener),
+            _ => self.signer(&task.manager),
+        }
+    }
+
+    /// Returns a known task and a receipt for one of its parts.
+    pub fn receipt(&self, rng: &mut ChaCha8Rng) -> Option<(Task, TaskReceipt)> {
         let (task, agent) = (one(&self.tasks, rng)?, one(&self.agents, rng)?);
-        let energy = (rng.random_range(0..200_000), rng.random_range(0..500_001));
+        // Some footprints cost more than the reserve.
+        let energy_max_mj = if rng.random_ratio(1, 20) { 4_000_000 } else { 200_000 };
+        let energy = (rng.random_range(0..energy_max_mj), rng.random_range(0..500_001));
         let report = self.report_of(rng, &task, &agent, energy);
         let receipt = report.sign(&self.context, &self.host_key(agent.node), &agent.key);
-        Some((task.id, task.opener, agent.node, receipt))
+        Some((task, receipt))
     }
 
     /// Returns a random task report with the given energy (mJ) and renewable share (ppm).
@@ -161,6 +172,7 @@ impl Client {
             output: Hash::ZERO,
             exit_code: i32::from(rng.random_ratio(1, 20)),
             fuel: rng.random_range(0..30_000_000),
+            price: Uftns(rng.random_range(0..=task.amount + task.amount / 16)),
             wall_us: 1,
             peak_memory_bytes: 1,
             energy_mj,

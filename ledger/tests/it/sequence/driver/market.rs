@@ -1,4 +1,4 @@
-//! Random operations for claims, disputes, auctions, purposes and emergencies.
+//! Random operations for auctions, purposes and emergencies.
 
 use super::Draft;
 use super::client::{AuctionModel, Bid, Client, Task, one, remember};
@@ -8,36 +8,14 @@ use mesh30k_ledger::features::content::{ContentParent, ContentShare};
 use mesh30k_ledger::features::purpose::Purpose;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
-    BuyUse, ClaimPart, CollectRoyalties, DeclarePurpose, DisputeClaim, EscrowRelease, OpenAuction, OpenBid, Operation,
-    RateContent, ReclassifyPurpose, RegisterContent, RuleClaim, SealBid, SignalEmergency, sealed_bid,
+    BuyUse, CollectRoyalties, DeclarePurpose, EscrowRelease, OpenAuction, OpenBid, Operation, RateContent,
+    ReclassifyPurpose, RegisterContent, SealBid, SignalEmergency, sealed_bid,
 };
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, TxId, Uftns};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 impl Client {
-    pub fn claim(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        let (escrow, _, node, receipt) = self.receipt(rng)?;
-        let from = if rng.random_ratio(1, 20) { self.random_sender(rng) } else { key(node.0 as u8) };
-        Some(Draft { from, op: Operation::ClaimPart(ClaimPart { escrow, receipt }) })
-    }
-
-    pub fn dispute(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        let (escrow, part, opener) = one(&self.claims, rng)?;
-        let from = if rng.random_ratio(1, 10) { self.random_sender(rng) } else { self.owner(&opener)? };
-        Some(Draft { from, op: Operation::DisputeClaim(DisputeClaim { escrow, part }) })
-    }
-
-    pub fn rule(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
-        let (escrow, part, panel) = one(&self.disputes, rng)?;
-        // Reviewers judge the same work, so they usually agree.
-        let good = escrow.0[0] & 1 == 0;
-        let op = RuleClaim { escrow, part, pay: if rng.random_ratio(1, 6) { !good } else { good } };
-        let drawn = one(&panel, rng).filter(|_| rng.random_ratio(9, 10)).and_then(|id| self.signer(&id));
-        let from = drawn.unwrap_or_else(|| key(rng.random_range(1..=4)));
-        Some(Draft { from, op: Operation::RuleClaim(op) })
-    }
-
     pub fn open_auction(&self, rng: &mut ChaCha8Rng) -> Draft {
         let commit_until = self.now.plus_ms(rng.random_range(900..20_000));
         let reveal_until = commit_until.plus_ms(rng.random_range(900..20_000));
@@ -81,7 +59,10 @@ impl Client {
     pub fn auction_opened(&mut self, id: TxId, opener: AccountId, op: &OpenAuction) {
         let (commit_until, reveal_until, max_price) = (op.commit_until, op.reveal_until, op.max_price.0);
         remember(&mut self.auctions, AuctionModel { id, commit_until, reveal_until, max_price });
-        remember(&mut self.tasks, Task { id, opener, task: op.task, module: op.module, parts: 1 });
+        remember(
+            &mut self.tasks,
+            Task { id, opener, manager: opener, amount: max_price, task: op.task, module: op.module, parts: 1 },
+        );
     }
 
     pub fn node_won(&mut self, auction: &TxId, winner: &AccountId) {
@@ -89,13 +70,12 @@ impl Client {
         let is_node = (1..=4).any(|n| crate::common::id_of(&key(n)) == *winner);
         let task = self.tasks.iter().find(|task| task.id == *auction);
         if let (Some(bid), Some(task), true) = (bid, task, is_node) {
-            let won = (bid.clone(), task.clone());
+            let won = (bid.clone(), Task { amount: bid.price, ..task.clone() });
             remember(&mut self.won, won);
         }
     }
 
-    /// Simulates an auction winner running its task. The footprint often matches the prediction. Either the opener
-    /// releases the payment or the worker claims it.
+    /// Simulates an auction winner running its task. The footprint often matches the prediction.
     pub fn serve(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (bid, task) = one(&self.won, rng)?;
         let node = NodeId((1..=4_u64).find(|n| key(*n as u8).public() == bid.who.public())?);
@@ -106,10 +86,9 @@ impl Client {
         let energy_mj = if rng.random_ratio(1, 2) { foreseen } else { rng.random_range(0..200_000) };
         let (report, key) = (self.report_of(rng, &task, &agent, (energy_mj, 0)), self.host_key(node));
         let (escrow, receipt) = (task.id, report.sign(&self.context, &key, &agent.key));
-        Some(if rng.random_ratio(1, 3) {
-            Draft { from: self.signer(&task.opener)?, op: Operation::EscrowRelease(EscrowRelease { escrow, receipt }) }
-        } else {
-            Draft { from: key, op: Operation::ClaimPart(ClaimPart { escrow, receipt }) }
+        Some(Draft {
+            from: self.signer(&task.opener)?,
+            op: Operation::EscrowRelease(EscrowRelease { escrow, receipt }),
         })
     }
 

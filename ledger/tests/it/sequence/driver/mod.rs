@@ -6,6 +6,7 @@ mod bonds_and_carbon;
 mod client;
 mod coverage;
 mod draw;
+mod escrows;
 mod keys;
 mod market;
 mod orders;
@@ -100,13 +101,8 @@ fn genesis() -> Genesis {
         (Parameter::UnbondingMs, 30_000),
         (Parameter::JailMs, audit::JAIL_MS),
         (Parameter::AccessAllowance, audit::ALLOWANCE),
-        (Parameter::ChallengeMs, 3_000),
-        (Parameter::RulingMs, 12_000),
-        (Parameter::DisputeBond, 10_001),
         (Parameter::BidBond, 5_001),
-        (Parameter::PriceStepMs, audit::STEP_MS),
-        (Parameter::AgentStepUnits, audit::AGENT_STEP_UNITS),
-        (Parameter::VolumeUnits, 1_000),
+        (Parameter::TaskUnitPrice, 10),
         (Parameter::DividendQuarterMs, audit::QUARTER_MS),
         (Parameter::QuotaPeriodMs, audit::QUOTA_PERIOD_MS),
         (Parameter::QuotaAgentUnits, audit::QUOTA_AGENT_UNITS),

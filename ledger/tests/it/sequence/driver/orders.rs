@@ -7,8 +7,8 @@ use crate::common::{key, region};
 use mesh30k_ledger::features::market::{EnergySource, ListingKind, ListingTerms, Safety};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{
-    AcceptDelivery, ChangeListing, ClaimDelivery, CreateListing, Effect, Operation, Ordered, OrderedWork, PlaceOrder,
-    RateOrder, ReviewListing, WithdrawListing,
+    AcceptDelivery, ChangeListing, CreateListing, Effect, Operation, Ordered, OrderedWork, PlaceOrder, RateOrder,
+    ReviewListing, WithdrawListing,
 };
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{Capabilities, Hash, TxId, Uftns};
@@ -96,15 +96,10 @@ impl Client {
         Some(Draft { from, op: Operation::PlaceOrder(op) })
     }
 
-    /// Advances a content order: the seller claims delivery or the buyer accepts it.
+    /// Accepts a content order. Sometimes the seller tries to, which must be rejected.
     pub fn deliver(&self, rng: &mut ChaCha8Rng) -> Option<Draft> {
         let (order, buyer, seller) = one(&self.deliveries, rng)?;
-        let stranger = rng.random_ratio(1, 20).then(|| self.random_sender(rng));
-        if rng.random_ratio(1, 2) {
-            let from = stranger.or_else(|| self.signer(&seller))?;
-            return Some(Draft { from, op: Operation::ClaimDelivery(ClaimDelivery { order }) });
-        }
-        let from = stranger.or_else(|| self.signer(&buyer))?;
+        let from = self.signer(if rng.random_ratio(1, 10) { &seller } else { &buyer })?;
         Some(Draft { from, op: Operation::AcceptDelivery(AcceptDelivery { order }) })
     }
 
@@ -132,9 +127,18 @@ impl Client {
             Operation::PlaceOrder(op) => {
                 remember(&mut self.orders, (id, tx.account));
                 match (&op.work, effect) {
-                    (Some(work), _) => {
+                    (Some(work), Effect::Ordered(Ordered { locked, .. })) => {
                         let OrderedWork { task, module, parts, .. } = *work;
-                        let task = super::client::Task { id, opener: tx.account, task, module, parts };
+                        let amount = locked.0 / u64::from(parts) - work.reserve_per_part.0;
+                        let task = super::client::Task {
+                            id,
+                            opener: tx.account,
+                            manager: tx.account,
+                            amount,
+                            task,
+                            module,
+                            parts,
+                        };
                         remember(&mut self.tasks, task);
                     }
                     (None, Effect::Ordered(Ordered { seller, .. })) => {
@@ -142,10 +146,6 @@ impl Client {
                     }
                     _ => {}
                 }
-            }
-            Operation::ClaimDelivery(op) => {
-                let buyer = self.deliveries.iter().find(|(order, ..)| *order == op.order).map(|(_, buyer, _)| *buyer);
-                remember(&mut self.claims, (op.order, 0, buyer.unwrap_or(tx.account)));
             }
             Operation::AcceptDelivery(op) => self.deliveries.retain(|(order, ..)| *order != op.order),
             _ => {}

@@ -50,6 +50,7 @@ pub enum Absence {
     Failed,
     TooLong,
     Quarantined,
+    NotAllowed,
 }
 
 impl fmt::Display for Absence {
@@ -62,6 +63,7 @@ impl fmt::Display for Absence {
             Self::Failed => "its program failed",
             Self::TooLong => "answer too long",
             Self::Quarantined => "in quarantine",
+            Self::NotAllowed => "caller not allowed",
         })
     }
 }

@@ -270,6 +270,12 @@ pub struct SignedEvent {
 }
 
 impl SignedEvent {
+    /// Returns the key that authorises the event: the operator that granted the session, or else the signer.
+    #[must_use]
+    pub fn authority(&self) -> PublicKey {
+        self.session.as_ref().map_or(self.event.origin, |session| session.operator)
+    }
+
     /// Verifies the event, cheapest checks first: field limits, then chain and authorisation, then signatures.
     ///
     /// # Errors
@@ -280,7 +286,7 @@ impl SignedEvent {
         if self.chain != expected {
             return Err(InvalidEvent::ForeignChain { found: self.chain, expected });
         }
-        let operator = self.session.as_ref().map_or(self.event.origin, |session| session.operator);
+        let operator = self.authority();
         if !operators.contains(&operator) {
             return Err(InvalidEvent::NotAnOperator(operator));
         }

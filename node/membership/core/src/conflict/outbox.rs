@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::ConflictKind;
-use mesh30k_ledger::types::{AgentId, Hash, NodeId};
+use mesh30k_ledger::types::{AgentId, NodeId};
+use mesh30k_types::job::Job;
 use mesh30k_types::skill::Skill;
 
 use super::Observation;
 
-/// Maximum combined size of the module and input attached to a suspicion, in bytes. Coordinators do not re-execute
-/// larger tasks.
+/// Maximum size of the task attached to a suspicion, in bytes. Its files are not included.
 const MAX_WORK_BYTES: usize = 768 << 10;
 /// Queue limits: the number of suspicions, and the total size of their attached tasks in bytes.
 const MAX_WAITING: usize = 4_096;
@@ -25,11 +25,12 @@ pub struct Suspicion {
     pub work: Option<Work>,
 }
 
-/// The module and input needed to re-execute a task.
+/// What a coordinator needs to re-execute a task.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Work {
-    pub module: Vec<u8>,
-    pub input: Vec<u8>,
+    pub job: Job,
+    /// The encoded ticket that lets the coordinator fetch the job's files.
+    pub ticket: Vec<u8>,
 }
 
 /// The kind of report sent to a coordinator.
@@ -69,7 +70,7 @@ impl Suspicion {
             return !self.observation.is_too_large();
         };
         let report = &receipt.report;
-        let fits = |work: &Work| (Hash::of(&work.module), Hash::of(&work.input)) == (report.module, report.input);
+        let fits = |work: &Work| (work.job.module.hash, work.job.hash()) == (report.module, report.input);
         report.agent == self.agent
             && report.output != *other
             && Skill::ALL.iter().all(|skill| skill.module() != report.module)
@@ -77,7 +78,7 @@ impl Suspicion {
     }
 
     fn work_bytes(&self) -> usize {
-        self.work.as_ref().map_or(0, |work| work.module.len().saturating_add(work.input.len()))
+        self.work.as_ref().map_or(0, |work| borsh::object_length(work).unwrap_or(usize::MAX))
     }
 }
 

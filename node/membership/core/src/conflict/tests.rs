@@ -1,7 +1,10 @@
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
+use mesh30k_ledger::types::Uftns;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, Hash, NodeId, PERIOD_MS, SectorId, TimeMs};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::Job;
 use mesh30k_types::skill::Skill;
 use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::Hlc;
@@ -36,15 +39,21 @@ fn accused(agent: u64, lies: Option<bool>) -> Conflict {
 }
 
 /// Builds an observation about agent 1. Its signed receipt states that `module` outputs [`WRONG`].
+fn job(argument: &str) -> Job {
+    let (module, stdin, args) = (BlobRef::of(b"wasm"), BlobRef::of(b""), vec![argument.to_owned()]);
+    Job { engine: 1, module, args, env: Default::default(), stdin, mounts: Vec::new(), limits: Default::default() }
+}
+
 fn repeated(module: Hash, expected: Hash) -> Observation {
     let report = TaskReport {
         task: RIGHT,
         part: 0,
         module,
-        input: Hash::of(b""),
+        input: job("").hash(),
         output: WRONG,
         exit_code: 0,
         fuel: 0,
+        price: Uftns::ZERO,
         wall_us: 0,
         peak_memory_bytes: 0,
         energy_mj: 0,
@@ -119,9 +128,9 @@ fn receipt_is_reviewed_and_punished_only_once() {
 #[test]
 fn incoherent_suspicions_are_rejected() {
     let of = |agent, module, expected| Suspicion::new(AgentId(agent), repeated(module, expected));
-    let (module, work) = (Hash::of(b"wasm"), |input: &[u8]| Some(Work { module: b"wasm".into(), input: input.into() }));
-    assert!(Suspicion { work: work(b""), ..of(1, module, RIGHT) }.is_coherent());
-    let other_input = Suspicion { work: work(b"other"), ..of(1, module, RIGHT) };
+    let (module, work) = (Hash::of(b"wasm"), |argument| Some(Work { job: job(argument), ticket: Vec::new() }));
+    assert!(Suspicion { work: work(""), ..of(1, module, RIGHT) }.is_coherent());
+    let other_input = Suspicion { work: work("other"), ..of(1, module, RIGHT) };
     for suspicion in [other_input, of(2, module, RIGHT), of(1, module, WRONG), of(1, Skill::Infer.module(), RIGHT)] {
         assert!(!suspicion.is_coherent(), "{suspicion:?}");
     }
@@ -266,7 +275,7 @@ fn outbox_keeps_false_receipts_despite_probes_and_size() {
     let mut outbox = Outbox::default();
     outbox.push(Suspicion::new(AgentId(0), accused(0, None).observation));
     for agent in (0..20).map(AgentId) {
-        let work = Some(Work { module: vec![0; 512 << 10], input: Vec::new() });
+        let work = Some(Work { job: job(""), ticket: vec![0; 511 << 10] });
         assert!(outbox.push(Suspicion { agent, observation: repeated(RIGHT, RIGHT), work }));
     }
     let taken =

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use mesh30k_api::status::BackgroundJobState;
-use mesh30k_chain::own::TRIES_MAX;
+use mesh30k_chain::backoff::TRIES_MAX;
 use mesh30k_grid::{GridError, IntensityCache, Reading};
 use mesh30k_ledger::features::carbon::{IntensityRecord, OracleReport};
 use mesh30k_ledger::operation::WINDOW_MS;

@@ -3,7 +3,6 @@
 //! The gateway never executes these actions. The user pastes the command into a shell, so every value in it is parsed
 //! or validated first to prevent shell injection.
 
-use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::types::{AccountId, Scope, Uftns};
 use rmcp::schemars::{self, JsonSchema};
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::tool::Tool;
 use crate::refusal::GatewayError;
+use crate::upstream::Upstream;
 
 const REASON_BYTES_MAX: usize = 200;
 
@@ -30,7 +30,7 @@ pub(super) struct Pay {
 impl Tool for Pay {
     const IS_READ_ONLY: bool = true;
 
-    fn call(self, _: &ApiClient) -> Result<Value, GatewayError> {
+    async fn call(self, _: Upstream) -> Result<Value, GatewayError> {
         let amount = self.ftns.parse::<Uftns>().map_err(GatewayError::invalid)?.to_string();
         Ok(user_command(&format!("ledger send {} {} --from KEY", amount.trim_end_matches(" FTNS"), self.to)))
     }
@@ -50,7 +50,7 @@ pub(super) struct Vote {
 impl Tool for Vote {
     const IS_READ_ONLY: bool = true;
 
-    fn call(self, _: &ApiClient) -> Result<Value, GatewayError> {
+    async fn call(self, _: Upstream) -> Result<Value, GatewayError> {
         Ok(user_command(&format!("gov vote {} {} --key KEY", self.proposal, self.choice)))
     }
 }
@@ -69,7 +69,7 @@ pub(super) struct Freeze {
 impl Tool for Freeze {
     const IS_READ_ONLY: bool = true;
 
-    fn call(self, _: &ApiClient) -> Result<Value, GatewayError> {
+    async fn call(self, _: Upstream) -> Result<Value, GatewayError> {
         let (scope, reason) = (self.scope.parse::<Scope>().map_err(GatewayError::invalid)?, self.reason);
         let is_plain = reason.chars().all(|letter| letter.is_alphanumeric() || " .,:-".contains(letter));
         if !is_plain || !(1..=REASON_BYTES_MAX).contains(&reason.len()) {
@@ -94,14 +94,17 @@ fn user_command(arguments: &str) -> Value {
 mod tests {
     use super::*;
 
-    #[test]
-    fn rejects_shell_injection() {
-        let nobody = ApiClient::new("127.0.0.1:1");
-        let freeze = |scope: &str, reason: &str| Freeze { scope: scope.into(), reason: reason.into() }.call(&nobody);
-        let plain = freeze("agent:7", "it lies").unwrap();
+    async fn freeze(scope: &str, reason: &str) -> Result<Value, GatewayError> {
+        let nobody = Upstream::InProcess { api: axum::Router::new(), authorization: None };
+        Freeze { scope: scope.into(), reason: reason.into() }.call(nobody).await
+    }
+
+    #[tokio::test]
+    async fn rejects_shell_injection() {
+        let plain = freeze("agent:7", "it lies").await.unwrap();
         assert_eq!(plain["command"], "mesh30k freeze --scope agent:7 --reason='it lies' --key KEY");
         for text in ["a'; id; '", "$(id)", "`id`", "a\nid", "a\\", "\u{1b}[2K", "\u{202e}", ""] {
-            assert!(freeze("global", text).is_err() && freeze(text, "drill").is_err(), "{text:?}");
+            assert!(freeze("global", text).await.is_err() && freeze(text, "drill").await.is_err(), "{text:?}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Each tool is a struct of arguments that implements `Tool`. Its doc comments become the description that the model
 //! reads. There are three groups:
 //! - `queries`: free, read-only lookups of agents, balances and carbon intensity.
-//! - `work`: paid tasks and councils.
+//! - `work`: tasks and councils.
 //! - `commands`: CLI commands for actions that need a user's key.
 //!
 //! The server is stateless. A failed call is returned as a tool result rather than a protocol error, so that the model
@@ -79,7 +79,7 @@ impl ServerHandler for Server {
         let call = TOOLS.iter().find(|tool| tool.name == request.name).ok_or_else(unknown)?.call;
         let arguments = request.arguments.unwrap_or_default();
         // Return failures as tool results, because the model never sees protocol errors.
-        let result = match self.0.clone().call(move |node| call(arguments, node)).await {
+        let result = match call(arguments, self.0.clone()).await {
             Ok(answer) => CallToolResult::structured(answer),
             Err(refusal) => CallToolResult::error(vec![ContentBlock::text(refusal.to_string())]),
         };
@@ -103,7 +103,7 @@ pub fn serve_stdio(node: ApiClient) -> io::Result<()> {
     let streams = (file_of(io::stdin())?, file_of(io::stdout())?);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let served = runtime.block_on(async {
-        match Box::pin(Server(Upstream(node)).serve(streams)).await {
+        match Box::pin(Server(Upstream::Http(node)).serve(streams)).await {
             Ok(running) => running.waiting().await.map(drop).map_err(io::Error::other),
             Err(ServerInitializeError::ConnectionClosed(_)) => Ok(()),
             Err(error) => Err(io::Error::other(error)),

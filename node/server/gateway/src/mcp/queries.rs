@@ -1,7 +1,7 @@
 //! Read-only MCP tools.
 
+use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::carbon::IntensityAnswer;
-use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{AccountId, Region};
 use mesh30k_types::skill::Skill;
 use rmcp::schemars::{self, JsonSchema};
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::tool::Tool;
 use crate::refusal::GatewayError;
+use crate::upstream::Upstream;
 
 /// Maximum number of agents returned. The list is limited because each row uses up some of the model's input tokens.
 const AGENTS_SHOWN: usize = 50;
@@ -27,9 +28,9 @@ pub(super) struct Find {
 impl Tool for Find {
     const IS_READ_ONLY: bool = true;
 
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
-        let sellers = node.sellers(self.skill)?;
-        let shown = sellers.iter().take(AGENTS_SHOWN).map(|row| {
+    async fn call(self, node: Upstream) -> Result<Value, GatewayError> {
+        let agents = node.agents(self.skill).await?;
+        let shown = agents.iter().take(AGENTS_SHOWN).map(|row| {
             json!({
                 "name": row.name,
                 "skill": row.skill(),
@@ -39,7 +40,7 @@ impl Tool for Find {
                 "energy": row.energy,
             })
         });
-        Ok(json!({ "agents": shown.collect::<Value>(), "found": sellers.len() }))
+        Ok(json!({ "agents": shown.collect::<Value>(), "found": agents.len() }))
     }
 }
 
@@ -56,11 +57,10 @@ pub(super) struct Balance {
 impl Tool for Balance {
     const IS_READ_ONLY: bool = true;
 
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
-        Ok(match self.account {
-            Some(account) => json!({ "account": account, "balance_uftns": node.account(&account)?.balance_uftns }),
-            None => json!(node.budget()?),
-        })
+    async fn call(self, node: Upstream) -> Result<Value, GatewayError> {
+        let Some(account) = self.account else { return node.get("/v1/budget".to_owned()).await };
+        let row: AccountRow = node.get(format!("/v1/accounts/{account}")).await?;
+        Ok(json!({ "account": account, "balance_uftns": row.balance_uftns }))
     }
 }
 
@@ -77,10 +77,10 @@ pub(super) struct Carbon {
 impl Tool for Carbon {
     const IS_READ_ONLY: bool = true;
 
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
+    async fn call(self, node: Upstream) -> Result<Value, GatewayError> {
         let query = self.country.map(|country| format!("?region={country}")).unwrap_or_default();
         let IntensityAnswer { mut regions, hosts, table_source, .. } =
-            node.get(&format!("/v1/carbon/intensity{query}"))?;
+            node.get(format!("/v1/carbon/intensity{query}")).await?;
         regions.retain(|row| self.country.is_some() || hosts.contains(&row.region));
         regions.sort_by_key(|row| row.mg_per_kwh);
         Ok(json!({ "countries": regions, "table_source": table_source }))

@@ -1,9 +1,9 @@
 //! The `Tool` trait. Each tool is implemented on the struct that holds its arguments. The struct's doc comments become
 //! the tool description for the model.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
-use mesh30k_client::ApiClient;
 use rmcp::handler::server::common::schema_for_type;
 use rmcp::model::{self, JsonObject, ToolAnnotations};
 use rmcp::schemars::JsonSchema;
@@ -11,32 +11,30 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::refusal::GatewayError;
+use crate::upstream::Upstream;
 
-pub(super) trait Tool: DeserializeOwned + JsonSchema + 'static {
+type ToolFuture = Pin<Box<dyn Future<Output = Result<Value, GatewayError>> + Send>>;
+
+pub(super) trait Tool: DeserializeOwned + JsonSchema + Send + 'static {
     /// Whether the tool is read-only. A read-only tool spends nothing and starts no work, so a client may call it
     /// without asking the user.
     const IS_READ_ONLY: bool;
 
     /// Runs the tool and returns a JSON object.
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError>;
+    fn call(self, node: Upstream) -> impl Future<Output = Result<Value, GatewayError>> + Send;
 }
 
 /// A type-erased entry in the tool table.
 pub(super) struct Entry {
     pub(super) name: &'static str,
-    pub(super) call: fn(JsonObject, &ApiClient) -> Result<Value, GatewayError>,
+    pub(super) call: fn(JsonObject, Upstream) -> ToolFuture,
     schema: fn() -> Arc<JsonObject>,
     is_read_only: bool,
 }
 
 impl Entry {
     pub(super) const fn of<T: Tool>(name: &'static str) -> Self {
-        Self {
-            name,
-            call: |arguments, node| T::deserialize(Value::Object(arguments)).map_err(GatewayError::invalid)?.call(node),
-            schema: schema_for_type::<T>,
-            is_read_only: T::IS_READ_ONLY,
-        }
+        Self { name, call: start::<T>, schema: schema_for_type::<T>, is_read_only: T::IS_READ_ONLY }
     }
 
     pub(super) fn describe(&self) -> model::Tool {
@@ -46,4 +44,9 @@ impl Entry {
         model::Tool::new(self.name, description.as_str().unwrap_or_default().replace('\n', " "), schema)
             .with_annotations(ToolAnnotations::new().read_only(self.is_read_only))
     }
+}
+
+fn start<T: Tool>(arguments: JsonObject, node: Upstream) -> ToolFuture {
+    let tool = T::deserialize(Value::Object(arguments)).map_err(GatewayError::invalid);
+    Box::pin(async move { tool?.call(node).await })
 }

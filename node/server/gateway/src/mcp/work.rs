@@ -2,11 +2,10 @@
 //!
 //! Each tool returns before the client's timeout expires. Otherwise the model would retry the call and pay twice.
 
+use mesh30k_api::calls::{AgentAddress, CallRequest, CallRow, CallState};
 use mesh30k_api::councils::{CouncilReport, CouncilRequest};
-use mesh30k_api::purchases::{PurchaseRequest, PurchaseRow, PurchaseState};
 use mesh30k_arrival_core::event::EventId;
-use mesh30k_client::ApiClient;
-use mesh30k_types::agent_name::AgentName;
+use mesh30k_ledger::types::Hash;
 use mesh30k_types::skill::Skill;
 use rmcp::schemars::{self, JsonSchema};
 use serde::Deserialize;
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::tool::Tool;
 use crate::refusal::GatewayError;
-use crate::upstream::WAIT;
+use crate::upstream::{Upstream, WAIT};
 
 /// Ask one agent a question and return its answer and the bill. Costs the agent's price. If `state` is still `working`
 /// after 25 seconds, call `wait` with the `id`; do not ask again.
@@ -23,9 +22,9 @@ use crate::upstream::WAIT;
 pub(super) struct Ask {
     /// The complete prompt. The agent receives no other context.
     question: String,
-    /// An agent name from `find`. Defaults to the cheapest language model.
+    /// An agent name from `find`, or `name@account` to require an owner. Defaults to the cheapest language model.
     #[schemars(with = "Option<String>")]
-    agent: Option<AgentName>,
+    agent: Option<AgentAddress>,
     /// Idempotency key: any unique string. A repeated call with the same key returns the first call's result at no
     /// cost.
     request_id: Option<String>,
@@ -34,12 +33,13 @@ pub(super) struct Ask {
 impl Tool for Ask {
     const IS_READ_ONLY: bool = false;
 
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
-        let Self { question: input, agent: name, request_id } = self;
-        let skill = name.is_none().then_some(Skill::Infer);
-        let begun = node.buy(&PurchaseRequest { skill, name, input, request_id })?;
-        // If waiting fails, still return the ID of the purchase.
-        result_of(node.purchase(&begun.id, WAIT).unwrap_or(begun))
+    async fn call(self, node: Upstream) -> Result<Value, GatewayError> {
+        let Self { question: input, agent, request_id } = self;
+        let skill = agent.is_none().then_some(Skill::Infer);
+        let begun = node.call(CallRequest { skill, agent, input, request_id }).await?;
+        // If waiting fails, still return the ID of the task.
+        let waited = node.wait(begun.id).await;
+        result_of(waited.unwrap_or(begun))
     }
 }
 
@@ -48,9 +48,9 @@ impl Tool for Ask {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Submit {
-    /// An agent name from `find`.
+    /// An agent name from `find`, or `name@account` to require an owner.
     #[schemars(with = "String")]
-    agent: AgentName,
+    agent: AgentAddress,
     /// The complete input. The agent receives no other context.
     input: String,
     /// Idempotency key: any unique string. A repeated call with the same key returns the first call's result at no
@@ -61,9 +61,9 @@ pub(super) struct Submit {
 impl Tool for Submit {
     const IS_READ_ONLY: bool = false;
 
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
+    async fn call(self, node: Upstream) -> Result<Value, GatewayError> {
         let Self { agent, input, request_id } = self;
-        result_of(node.buy(&PurchaseRequest { skill: None, name: Some(agent), input, request_id })?)
+        result_of(node.call(CallRequest { skill: None, agent: Some(agent), input, request_id }).await?)
     }
 }
 
@@ -84,12 +84,13 @@ pub(super) struct Council {
 impl Tool for Council {
     const IS_READ_ONLY: bool = false;
 
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
+    async fn call(self, node: Upstream) -> Result<Value, GatewayError> {
         let Self { question, sample, seconds } = self;
         let in_us = seconds.map(|seconds| i64::from(seconds) * 1_000_000);
         let request = CouncilRequest { question, sample, in_us, ..CouncilRequest::default() };
-        let begun: CouncilReport = node.post("/v1/councils/own", &request)?;
-        wait_for_council(node, begun.council)
+        let body = json!(request);
+        let begun: CouncilReport = node.post("/v1/councils/own", body).await?;
+        wait_for_council(&node, begun.council).await
     }
 }
 
@@ -105,10 +106,11 @@ pub(super) struct Wait {
 impl Tool for Wait {
     const IS_READ_ONLY: bool = true;
 
-    fn call(self, node: &ApiClient) -> Result<Value, GatewayError> {
-        match (self.id.parse(), self.id.parse()) {
-            (Ok(purchase), _) => result_of(node.purchase(&purchase, WAIT)?),
-            (_, Ok(council)) => wait_for_council(node, council),
+    async fn call(self, node: Upstream) -> Result<Value, GatewayError> {
+        let ids = (self.id.parse::<Hash>().ok(), self.id.parse::<EventId>().ok());
+        match ids {
+            (Some(task), _) => result_of(node.wait(task).await?),
+            (_, Some(council)) => wait_for_council(&node, council).await,
             _ => {
                 Err(GatewayError::invalid(format!("`{:.80}` is not an ID returned by submit, ask or council", self.id)))
             }
@@ -116,15 +118,15 @@ impl Tool for Wait {
     }
 }
 
-fn result_of(purchase: PurchaseRow) -> Result<Value, GatewayError> {
-    match purchase.state {
-        PurchaseState::Failed { reason } => Err(GatewayError::failed(reason)),
-        PurchaseState::Working | PurchaseState::Done(_) => Ok(json!(purchase)),
+fn result_of(call: CallRow) -> Result<Value, GatewayError> {
+    match call.state {
+        CallState::Failed { reason } => Err(GatewayError::failed(reason)),
+        CallState::Working | CallState::Done(_) => Ok(json!(call)),
     }
 }
 
-fn wait_for_council(node: &ApiClient, id: EventId) -> Result<Value, GatewayError> {
-    let report: CouncilReport = node.get(&format!("/v1/councils/{id}?wait_ms={}", WAIT.as_millis()))?;
+async fn wait_for_council(node: &Upstream, id: EventId) -> Result<Value, GatewayError> {
+    let report: CouncilReport = node.get(format!("/v1/councils/{id}?wait_ms={}", WAIT.as_millis())).await?;
     let state = if report.complete { "done" } else { "working" };
     Ok(json!({ "id": id.to_string(), "state": state, "groups": report.groups, "members": report.members }))
 }

@@ -10,8 +10,7 @@ use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use mesh30k_api::purchases::{Delivery, PurchaseRequest, PurchaseState};
-use mesh30k_client::ApiClient;
+use mesh30k_api::calls::{CallRequest, CallResult, CallState};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_types::skill::Skill;
@@ -20,11 +19,11 @@ use serde_json::{Value, json};
 use self::reply::Reply;
 use self::request::ChatRequest;
 use crate::refusal::GatewayError;
-use crate::upstream::{Upstream, WAIT};
+use crate::upstream::Upstream;
 
 pub(crate) async fn models(node: Upstream) -> Result<Json<Value>, GatewayError> {
-    let sellers = node.call(|node| Ok(node.sellers(Some(Skill::Infer))?)).await?;
-    let names: BTreeSet<String> = sellers.iter().filter_map(|row| Some(row.name?.to_string())).collect();
+    let agents = node.agents(Some(Skill::Infer)).await?;
+    let names: BTreeSet<String> = agents.iter().filter_map(|row| Some(row.name?.to_string())).collect();
     let models = names.iter().map(|name| json!({ "id": name, "object": "model", "created": 0, "owned_by": "mesh30k" }));
     Ok(Json(json!({ "object": "list", "data": models.collect::<Value>() })))
 }
@@ -36,26 +35,25 @@ pub(crate) async fn complete(
 ) -> Result<Response, GatewayError> {
     let Json(request) = request.map_err(|rejection| GatewayError::invalid(rejection.body_text()))?;
     let request_id = headers.get("idempotency-key").map(|key| key.as_bytes().escape_ascii().to_string());
-    let order =
-        PurchaseRequest { skill: Some(Skill::Infer), name: Some(request.model), input: request.input()?, request_id };
-    let (id, delivery) = node.call(move |node| buy(node, &order)).await?;
-    let reply = Reply { id, created_s: wall_ms() / 1_000, request: &request, delivery };
+    let call =
+        CallRequest { skill: Some(Skill::Infer), agent: Some(request.model), input: request.input()?, request_id };
+    let (id, result) = run(&node, call).await?;
+    let reply = Reply { id, created_s: wall_ms() / 1_000, request: &request, result };
     if request.stream == Some(true) {
         return Ok(([(header::CONTENT_TYPE, "text/event-stream")], reply.events()).into_response());
     }
     Ok(Json(reply.whole()).into_response())
 }
 
-/// Makes a purchase and waits for its result, at most until the purchase's deadline.
-fn buy(node: &ApiClient, order: &PurchaseRequest) -> Result<(Hash, Delivery), GatewayError> {
-    let mut purchase = node.buy(order)?;
+/// Submits a call and waits for its result, at most until the task times out. If the client disconnects, the task
+/// continues, and a retry with the same idempotency key returns its result.
+async fn run(node: &Upstream, request: CallRequest) -> Result<(Hash, CallResult), GatewayError> {
+    let mut call = node.call(request).await?;
     loop {
-        purchase = match purchase.state {
-            PurchaseState::Done(delivery) => return Ok((purchase.id, delivery)),
-            PurchaseState::Failed { reason } => return Err(GatewayError::failed(reason)),
-            PurchaseState::Working => {
-                node.purchase(&purchase.id, WAIT).map_err(|error| GatewayError::failed(error.to_string()))?
-            }
+        call = match call.state {
+            CallState::Done(result) => return Ok((call.id, result)),
+            CallState::Failed { reason } => return Err(GatewayError::failed(reason)),
+            CallState::Working => node.wait(call.id).await.map_err(|error| GatewayError::failed(error.to_string()))?,
         };
     }
 }

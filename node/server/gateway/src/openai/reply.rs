@@ -1,6 +1,6 @@
-//! Formats the result of a purchase as an OpenAI chat completion.
+//! Formats the result of a call as an OpenAI chat completion.
 
-use mesh30k_api::purchases::Delivery;
+use mesh30k_api::calls::CallResult;
 use mesh30k_ledger::types::Hash;
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ pub(super) struct Reply<'a> {
     pub(super) id: Hash,
     pub(super) created_s: u64,
     pub(super) request: &'a ChatRequest,
-    pub(super) delivery: Delivery,
+    pub(super) result: CallResult,
 }
 
 impl Reply<'_> {
@@ -40,23 +40,23 @@ impl Reply<'_> {
             "model": self.request.model,
             "choices": choices,
             "usage": usage,
-            "mesh30k": self.delivery.bill,
+            "mesh30k": self.result.bill,
         })
     }
 
     fn message(&self) -> Value {
-        json!({ "role": "assistant", "content": self.delivery.output })
+        json!({ "role": "assistant", "content": self.result.output })
     }
 
     fn finish_reason(&self) -> &'static str {
-        match (self.delivery.usage, self.request.max_tokens()) {
+        match (self.result.usage, self.request.max_tokens()) {
             (Some(usage), Some(most)) if usage.completion_tokens >= most => "length",
             _ => "stop",
         }
     }
 
     fn usage(&self) -> Option<Value> {
-        let usage = self.delivery.usage?;
+        let usage = self.result.usage?;
         let (prompt, completion) = (u64::from(usage.prompt_tokens), u64::from(usage.completion_tokens));
         Some(json!({ "prompt_tokens": prompt, "completion_tokens": completion, "total_tokens": prompt + completion }))
     }

@@ -1,6 +1,6 @@
 //! Parses an OpenAI chat completion request and converts it to an agent's input.
 
-use mesh30k_types::agent_name::AgentName;
+use mesh30k_api::calls::AgentAddress;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -11,7 +11,7 @@ const SAMPLING: [&str; 4] = ["temperature", "top_p", "stop", "seed"];
 
 #[derive(Deserialize)]
 pub(crate) struct ChatRequest {
-    pub(super) model: AgentName,
+    pub(super) model: AgentAddress,
     messages: Vec<Message>,
     max_tokens: Option<u32>,
     max_completion_tokens: Option<u32>,

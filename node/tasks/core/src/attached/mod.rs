@@ -11,16 +11,19 @@
 //! outcome.
 //!
 //! [`Skill`](mesh30k_types::skill::Skill) is the kind of work that an agent accepts, [`AgentName`](mesh30k_types::agent_name::AgentName) is its validated name, and [`Usage`] is the token
-//! count that a language model charges for.
+//! count that a language model charges for. [`AllowList`] says who may call an agent.
 
+mod allow_list;
 mod offer;
+pub mod payload;
 #[cfg(test)]
 mod tests;
 mod track_record;
 mod usage;
 mod worker;
 
-pub use offer::{Done, EventTarget, LeaseId, OUTPUT_BYTES_MAX, Offer, OfferKind, WorkError};
+pub use allow_list::{AllowList, Caller, CallerError};
+pub use offer::{Done, EventTarget, INPUT_BYTES_MAX, LeaseId, OUTPUT_BYTES_MAX, Offer, OfferKind, WorkError};
 pub use track_record::TrackRecord;
 pub use usage::Usage;
 pub use worker::Worker;

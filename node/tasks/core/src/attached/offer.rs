@@ -10,19 +10,22 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Usage;
+use super::payload::{self, PayloadError};
 
+/// Maximum size of an input, in bytes.
+pub const INPUT_BYTES_MAX: usize = 2 << 20;
 /// Maximum size of an output, in bytes.
-pub const OUTPUT_BYTES_MAX: usize = 512 << 10;
+pub const OUTPUT_BYTES_MAX: usize = 2 << 20;
 
 /// The purpose of a work item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OfferKind {
-    /// A task paid from an escrow.
+    /// One part of a task.
     Task,
     /// A trial run requested by the agent's owner.
     Trial,
-    /// Work for an event. The node holds the answer until the target time T.
+    /// Work for an event. Its input and answer are text. The node holds the answer until the target time T.
     Event,
 }
 
@@ -36,26 +39,61 @@ pub struct EventTarget {
 
 /// A work item offered to an attached agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "OfferJson", into = "OfferJson")]
 pub struct Offer {
     /// Idempotency key. The same work has the same key on every node and in every retry.
     pub key: Hash,
     pub kind: OfferKind,
-    pub input: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input: Vec<u8>,
     pub event: Option<EventTarget>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct OfferJson {
+    /// Idempotency key. The same work has the same key on every node and in every retry.
+    key: Hash,
+    kind: OfferKind,
+    /// The input, if it is UTF-8 text that takes at most 3 MiB in JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    input: Option<String>,
+    /// Any other input, in Base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    input_base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    event: Option<EventTarget>,
+}
+
+impl From<Offer> for OfferJson {
+    fn from(Offer { key, kind, input, event }: Offer) -> Self {
+        let (input, input_base64) = payload::to_fields(input);
+        Self { key, kind, input, input_base64, event }
+    }
+}
+
+impl TryFrom<OfferJson> for Offer {
+    type Error = PayloadError;
+
+    fn try_from(OfferJson { key, kind, input, input_base64, event }: OfferJson) -> Result<Self, PayloadError> {
+        Ok(Self { key, kind, input: payload::from_fields("input", input, input_base64)?, event })
+    }
 }
 
 impl Offer {
     /// Creates an offer to process `input`.
     #[must_use]
-    pub const fn new(kind: OfferKind, key: Hash, input: String) -> Self {
+    pub const fn new(kind: OfferKind, key: Hash, input: Vec<u8>) -> Self {
         Self { key, kind, input, event: None }
     }
 
     /// Creates an offer to prepare an answer to `input` before `at_us`.
     #[must_use]
     pub fn of_event(id: EventId, at_us: i64, input: String) -> Self {
-        Self { key: Hash::of(&id.0), kind: OfferKind::Event, input, event: Some(EventTarget { id, at_us }) }
+        Self {
+            key: Hash::of(&id.0),
+            kind: OfferKind::Event,
+            input: input.into_bytes(),
+            event: Some(EventTarget { id, at_us }),
+        }
     }
 }
 
@@ -96,7 +134,7 @@ impl fmt::Display for LeaseId {
 /// The result of completed work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
-    pub output: String,
+    pub output: Vec<u8>,
     /// Token usage as reported by the program; unverified.
     pub usage: Option<Usage>,
     /// Time from the start to the end of the lease, in microseconds.
@@ -114,12 +152,22 @@ pub enum WorkError {
     Busy,
     #[error("the agent's program stopped responding before it finished the work")]
     Lost,
-    /// The program reported a failure. `retry` is set if another agent might succeed.
-    #[error("{reason}")]
-    Failed { reason: String, retry: bool },
+    /// The program reported a failure. `retry` is set if another agent might succeed. If the program exited with a
+    /// non-zero `exit_code`, then `reason` is the end of its stderr and may be empty.
+    #[error("{}", describe_failure(.reason, *.exit_code))]
+    Failed { reason: String, retry: bool, exit_code: Option<u8> },
     #[error(
         "this agent does not hold that lease, because the job was completed, was cancelled or has expired; stop \
          working on the job"
     )]
     NoLease,
+}
+
+/// Describes a failed job in one sentence.
+fn describe_failure(reason: &str, exit_code: Option<u8>) -> String {
+    match (exit_code, reason.lines().rfind(|line| !line.trim().is_empty())) {
+        (None, _) => reason.to_owned(),
+        (Some(code), None) => format!("the program exited with code {code}"),
+        (Some(code), Some(last)) => format!("the program exited with code {code}: {last}"),
+    }
 }

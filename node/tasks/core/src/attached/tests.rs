@@ -12,11 +12,11 @@ const LEASE_US: u64 = 100;
 const FIRST: LeaseId = LeaseId(1);
 
 fn task() -> Offer {
-    Offer::new(OfferKind::Task, Hash::ZERO, "rain".to_owned())
+    Offer::new(OfferKind::Task, Hash::ZERO, b"rain".to_vec())
 }
 
 fn say(worker: &mut Worker, now_us: u64, id: LeaseId, text: &str) -> Result<Offer, WorkError> {
-    worker.finish(now_us, id, Ok((text.to_owned(), None)))
+    worker.finish(now_us, id, Ok((text.as_bytes().to_vec(), None)))
 }
 
 /// Returns a worker with a concurrency limit of one. Its lease [`FIRST`] started at time 0.
@@ -38,7 +38,7 @@ fn renewed_lease_stays_valid_and_completes_once() {
     assert_eq!(say(&mut worker, 10_000, LeaseId(2), "other"), Err(WorkError::NoLease));
     assert_eq!(say(&mut worker, 10_000, FIRST, "first"), Ok(task()));
     assert_eq!(say(&mut worker, 10_000, FIRST, "second"), Err(WorkError::NoLease));
-    assert_eq!(worker.outcome(10_000, FIRST).unwrap().unwrap().output, "first");
+    assert_eq!(worker.outcome(10_000, FIRST).unwrap().unwrap().output, b"first");
     assert_eq!(worker.record().work_us(), Some((10_000, 10_000)));
 }
 

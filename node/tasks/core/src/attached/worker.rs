@@ -130,7 +130,7 @@ impl Worker {
         &mut self,
         now_us: u64,
         id: LeaseId,
-        answer: Result<(String, Option<Usage>), WorkError>,
+        answer: Result<(Vec<u8>, Option<Usage>), WorkError>,
     ) -> Result<Offer, WorkError> {
         let wall_us = self.renew(now_us, id)?;
         self.end(now_us, id, answer.map(|(output, usage)| Done { output, usage, wall_us })).ok_or(WorkError::NoLease)

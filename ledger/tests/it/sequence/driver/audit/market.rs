@@ -1,50 +1,22 @@
-//! Auditor model of claims and auctions.
+//! Auditor model of auctions, contributions and content.
 
-use super::{AuctionModel, Auditor, Claim, EMISSION, Earned, Locked, Work, standing};
+use super::{AuctionModel, Auditor, EMISSION, Earned, Locked, standing};
 use mesh30k_ledger::features::emission::Contribution;
-use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, Hash, TxId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-const DISPUTE_BOND: i128 = 10_001;
 const BID_BOND: i128 = 5_001;
 
 impl Auditor {
     pub(super) fn traded(&mut self, tx: &Transaction, id: TxId) {
         match &tx.op {
-            Operation::ClaimPart(op) => {
-                let report = op.receipt.report;
-                let opener = self.escrows[&op.escrow].opener;
-                let claim =
-                    Claim { opener, worker: tx.account, work: Work::Part(Box::new(report)), bond: 0, rulings: [0; 2] };
-                let before = self.claims.insert((op.escrow, report.part), claim);
-                assert!(before.is_none(), "audit: a part was claimed twice");
-            }
-            Operation::DisputeClaim(op) => {
-                self.debit(tx.account, DISPUTE_BOND);
-                let claim = self.claims.get_mut(&(op.escrow, op.part)).expect("audit: an unknown claim");
-                assert_eq!((claim.opener, claim.bond), (tx.account, 0), "audit: who may dispute, once");
-                claim.bond = DISPUTE_BOND;
-                self.contested(op.escrow);
-            }
-            Operation::RuleClaim(op) => {
-                let claim = self.claims.get_mut(&(op.escrow, op.part)).expect("audit: an unknown claim");
-                let rulings = &mut claim.rulings[usize::from(op.pay)];
-                *rulings += 1;
-                match (*rulings, op.pay) {
-                    (2, true) => self.claim_stands(op.escrow, op.part),
-                    (2, false) => self.claim_falls(op.escrow, op.part, true),
-                    _ => {}
-                }
-            }
             Operation::OpenAuction(op) => {
                 let (max, reserve) = (i128::from(op.max_price.0), i128::from(op.reserve.0));
                 self.debit(tx.account, max + reserve);
                 let (opener, listed) = (tx.account, self.books[&tx.account].listed);
-                let (bids, work_ms) = (BTreeMap::new(), op.release_deadline.0 - op.reveal_until.0);
-                self.lots.insert(id, AuctionModel { opener, max, reserve, listed, bids, work_ms });
+                self.lots.insert(id, AuctionModel { opener, max, reserve, listed, bids: BTreeMap::new() });
             }
             Operation::SealBid(op) => {
                 self.debit(tx.account, BID_BOND);
@@ -159,29 +131,6 @@ impl Auditor {
         self.credit(account, paid);
     }
 
-    /// Gives the dispute bond to the worker, and pays the part unless it is already paid or its escrow is closed.
-    pub(super) fn claim_stands(&mut self, escrow: TxId, part: u32) {
-        let claim = self.claims.get_mut(&(escrow, part)).expect("audit: an unknown claim was paid");
-        let (worker, work, bond) = (claim.worker, claim.work.clone(), std::mem::take(&mut claim.bond));
-        self.credit(worker, bond);
-        if self.escrows.get(&escrow).is_some_and(|locked| !locked.released.contains(&part)) {
-            match work {
-                Work::Part(report) => self.settle(escrow, &report),
-                Work::Delivery => self.settle_delivery(escrow),
-            }
-        }
-    }
-
-    pub(super) fn claim_falls(&mut self, escrow: TxId, part: u32, ruled: bool) {
-        let claim = self.claims.get_mut(&(escrow, part)).expect("audit: an unknown claim fell");
-        let (worker, opener, bond) = (claim.worker, claim.opener, std::mem::take(&mut claim.bond));
-        self.credit(opener, bond);
-        if ruled {
-            self.slash(worker, StakeRole::Host, opener);
-            self.judged(worker, standing::FALSE_RECEIPT);
-        }
-    }
-
     pub(super) fn auctioned(&mut self, id: TxId, winner: Option<AccountId>) {
         let lot = self.lots.remove(&id).expect("audit: an unknown auction ended");
         for (bidder, opened) in &lot.bids {
@@ -198,10 +147,10 @@ impl Auditor {
         let Some(winner) = winner else { return self.credit(lot.opener, lot.max + lot.reserve) };
         let (amount, expected) = lot.bids[&winner].expect("audit: the winner opened its bid");
         self.best_won(&lot.bids, winner);
-        self.has_won(id, winner, expected, lot.work_ms);
+        self.has_won(id, winner, expected);
         self.credit(lot.opener, lot.max - amount);
         let (opener, reserve, listed) = (lot.opener, lot.reserve, lot.listed);
-        let order = Locked { opener, amount, reserve, listed, open_parts: 1, released: BTreeSet::new() };
+        let order = Locked::new(opener, listed, amount, reserve, 1);
         self.escrows.insert(id, order);
     }
 }

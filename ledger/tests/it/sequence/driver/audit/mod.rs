@@ -6,10 +6,10 @@
 mod declared;
 mod dividends;
 mod emission;
+mod escrows;
 mod market;
 mod orders;
 mod parts;
-mod prices;
 mod purposes;
 mod quotas;
 mod retirement;
@@ -19,18 +19,17 @@ mod weights;
 
 pub use declared::ALLOWANCE;
 pub use dividends::QUARTER_MS;
-pub use prices::{AGENT_STEP_UNITS, STEP_MS};
 pub use quotas::{QUOTA_AGENT_UNITS, QUOTA_PERIOD_MS};
 pub use retirement::RETIREMENT_PERIOD_MS;
 
 use super::proposer;
+use escrows::Locked;
 use mesh30k_ledger::features::emission::Contribution;
-use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::finality::Equivocation;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::operation::{EscrowOpen, Operation, RegisterContent};
+use mesh30k_ledger::operation::{Operation, RegisterContent};
 use mesh30k_ledger::outcome::DueEvent;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, Hash, ProposalId, Region, TimeMs, TxId};
@@ -81,31 +80,6 @@ struct Plan {
     left: i128,
 }
 
-struct Locked {
-    opener: AccountId,
-    amount: i128,
-    reserve: i128,
-    /// Whether the opener was on the access list when the escrow was opened.
-    listed: bool,
-    open_parts: i128,
-    released: BTreeSet<u32>,
-}
-
-/// The work for which a claim requests payment.
-#[derive(Clone)]
-enum Work {
-    Part(Box<TaskReport>),
-    Delivery,
-}
-
-struct Claim {
-    opener: AccountId,
-    worker: AccountId,
-    work: Work,
-    bond: i128,
-    rulings: [u32; 2],
-}
-
 struct AuctionModel {
     opener: AccountId,
     max: i128,
@@ -113,17 +87,16 @@ struct AuctionModel {
     listed: bool,
     /// Maps each bidder to its price and predicted footprint, or to `None` until the bid is revealed.
     bids: BTreeMap<AccountId, Option<(i128, i128)>>,
-    /// The time from the end of the reveal phase to the release deadline.
-    work_ms: u64,
 }
 
 /// A model of all balances in plain integers.
 pub struct Auditor {
     books: BTreeMap<AccountId, AccountModel>,
     escrows: BTreeMap<TxId, Locked>,
+    /// Maps the task of each mandate to the amount that is locked or spent under it.
+    mandates: BTreeMap<Hash, i128>,
     deposits: BTreeMap<ProposalId, AccountId>,
     plans: BTreeMap<TxId, Plan>,
-    claims: BTreeMap<(TxId, u32), Claim>,
     lots: BTreeMap<TxId, AuctionModel>,
     savings: BTreeMap<Hash, Saving>,
     earned: BTreeMap<Hash, Earned>,
@@ -153,9 +126,6 @@ pub struct Auditor {
     now: TimeMs,
     dividends: dividends::Dividends,
     days: emission::Days,
-    price: prices::Price,
-    /// Maps each account to (day, units bought that day, units bought the day before).
-    volumes: BTreeMap<AccountId, (u64, i128, i128)>,
     quotas: quotas::Quotas,
     orders: orders::Orders,
     owed: BTreeMap<AccountId, retirement::Owed>,
@@ -185,9 +155,9 @@ impl Auditor {
         let mut auditor = Self {
             books,
             escrows: BTreeMap::new(),
+            mandates: BTreeMap::new(),
             deposits: BTreeMap::new(),
             plans: BTreeMap::new(),
-            claims: BTreeMap::new(),
             lots: BTreeMap::new(),
             savings: BTreeMap::new(),
             earned: BTreeMap::new(),
@@ -211,8 +181,6 @@ impl Auditor {
             now: TimeMs(0),
             dividends: dividends::Dividends::default(),
             days: emission::Days::default(),
-            price: prices::Price::new(genesis.time.0),
-            volumes: BTreeMap::new(),
             quotas: quotas::Quotas::default(),
             orders: orders::Orders::default(),
             owed: BTreeMap::new(),
@@ -280,14 +248,8 @@ impl Auditor {
 
     pub fn fell_due(&mut self, event: &DueEvent) {
         match event {
-            DueEvent::EscrowRefunded { escrow, .. } => {
-                let locked = self.escrows.remove(escrow).expect("audit: an unknown escrow was refunded");
-                self.credit(locked.opener, locked.open_parts * (locked.amount + locked.reserve));
-                self.quota_freed(locked.opener, *escrow);
-                self.never_served(escrow);
-            }
+            DueEvent::EscrowRefunded { escrow, .. } => self.refund(*escrow),
             DueEvent::Proposal { proposal, status } => self.proposal(*proposal, *status),
-            DueEvent::FreezeEnded { scope } => self.thawed(scope),
             DueEvent::SchedulePaid { schedule, .. } => {
                 let plan = self.plans.get_mut(schedule).expect("audit: an unknown schedule paid");
                 plan.left -= 1;
@@ -296,11 +258,9 @@ impl Auditor {
                 self.credit(to, amount);
             }
             DueEvent::Unbonded { account, .. } => self.unbonded(*account),
-            DueEvent::ClaimPaid { escrow, part, .. } => self.claim_stands(*escrow, *part),
-            DueEvent::ClaimLapsed { escrow, part } => self.claim_falls(*escrow, *part, false),
             DueEvent::AuctionClosed { auction, winner, .. } => self.auctioned(*auction, *winner),
             // `day_passes` has already accounted for validator rewards.
-            DueEvent::PanelDrawn { .. } | DueEvent::DividendPaid { .. } | DueEvent::EmissionPaid { .. } => {}
+            DueEvent::FreezeEnded { .. } | DueEvent::DividendPaid { .. } | DueEvent::EmissionPaid { .. } => {}
             DueEvent::Failed { due, rejection } => panic!("audit: {due:?} failed: {rejection}"),
             DueEvent::QuarterEnded { .. } | DueEvent::DividendLapsed { .. } => self.quarter(event),
             DueEvent::ListingEnded { .. } => self.listing_fell_due(event),
@@ -347,19 +307,17 @@ impl Auditor {
                 }
             }
             Operation::EscrowOpen(op) => self.open(tx.account, id, op),
-            Operation::EscrowRelease(op) => self.settle(op.escrow, &op.receipt.report),
+            Operation::EscrowRelease(op) => self.settle(tx.account, op.escrow, &op.receipt.report),
+            Operation::EscrowCancel(op) => self.cancel(tx.account, op.escrow),
+            Operation::EscrowDelegate(op) => self.delegate(tx.account, op),
+            Operation::ProveFalseReceipt(op) => self.false_receipt(tx.account, op),
             Operation::Propose(_) => {
                 self.debit(tx.account, DEPOSIT);
                 self.proposals += 1;
                 self.deposits.insert(ProposalId(self.proposals), tx.account);
             }
-            Operation::RegisterHost(op) => {
-                self.agents_came(op.agents.len());
-                self.quota_came(tx.account, &op.agents);
-            }
-            Operation::Vote(_) => {}
-            Operation::Freeze(op) => self.froze(op.scope),
-            Operation::Thaw(op) => self.thawed(&op.scope),
+            Operation::RegisterHost(op) => self.quota_came(tx.account, &op.agents),
+            Operation::Vote(_) | Operation::Freeze(_) | Operation::Thaw(_) => {}
             _ => self.on_executed_other(tx, id),
         }
     }
@@ -384,11 +342,7 @@ impl Auditor {
                     Equivocation::Headers { first, .. } => first.header.proposer,
                 };
                 let offender = crate::common::id_of(&crate::common::key(offender.0 as u8));
-                self.slash(offender, StakeRole::Validator, tx.account);
-                self.judged(offender, standing::TWO_VOTES);
-                let now = self.now;
-                let until = self.jailed.entry(offender).or_insert(now);
-                *until = (*until).max(now).plus_ms(JAIL_MS);
+                self.punish(offender, StakeRole::Validator, tx.account);
             }
             Operation::Declare(op) => self.on_declared(tx.account, op.what),
             Operation::Attest(op) => self.on_attested(op.account, op.what),
@@ -450,14 +404,20 @@ impl Auditor {
         book.free += freed;
     }
 
-    /// Slashes 10 % of the stake for the role, rounded up: bonded stake first, then unbonding stake. The reporter gets
-    /// 5 % of the penalty.
-    pub(super) fn slash(&mut self, offender: AccountId, role: StakeRole, prover: AccountId) {
-        self.dividends.touched.insert(offender);
+    /// Jails the offender, and slashes all of its host stake or 10 % of its validator stake, rounded up: bonded stake
+    /// first, then unbonding stake. The reporter gets 5 % of the penalty.
+    fn punish(&mut self, offender: AccountId, role: StakeRole, prover: AccountId) {
+        self.judged(offender, standing::OFFENCE);
+        let until = self.jailed.entry(offender).or_insert(self.now);
+        *until = (*until).max(self.now).plus_ms(JAIL_MS);
         let book = self.books.entry(offender).or_default();
         let leaving: i128 = book.leaving.iter().filter(|part| part.0 == role).map(|part| part.1).sum();
         let answering = book.bonds.get(&role).copied().unwrap_or(0) + leaving;
-        let taken = (answering + 9) / 10;
+        if answering == 0 {
+            return;
+        }
+        self.dividends.touched.insert(offender);
+        let taken = if role == StakeRole::Host { answering } else { (answering + 9) / 10 };
         let mut wanted = taken;
         let bonded = book.bonds.entry(role).or_default();
         let own = wanted.min(*bonded);
@@ -477,13 +437,5 @@ impl Auditor {
     fn pay(&mut self, from: AccountId, to: AccountId, amount: u64) {
         self.debit(from, i128::from(amount));
         self.credit(to, i128::from(amount));
-    }
-
-    fn open(&mut self, opener: AccountId, id: TxId, op: &EscrowOpen) {
-        let (amount, reserve) = (i128::from(op.amount_per_part.0), i128::from(op.reserve_per_part.0));
-        let open_parts = i128::from(op.parts);
-        self.debit(opener, open_parts * (amount + reserve));
-        let listed = self.books[&opener].listed;
-        self.escrows.insert(id, Locked { opener, amount, reserve, listed, open_parts, released: BTreeSet::new() });
     }
 }

@@ -1,12 +1,12 @@
 //! Auditor model of listings and orders.
 
-use super::{Auditor, Claim, Locked, Work, standing};
+use super::{Auditor, Locked, standing};
 use mesh30k_ledger::features::market::{ListingKind, ListingTerms, Safety};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::outcome::DueEvent;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, Hash, TxId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 struct Listing {
     seller: AccountId,
@@ -97,16 +97,9 @@ impl Auditor {
                 let (reserve, open_parts) = (i128::from(reserve), i128::from(parts));
                 self.debit(who, (amount + reserve) * open_parts);
                 let listed = self.books[&who].listed;
-                let locked = Locked { opener: who, amount, reserve, listed, open_parts, released: BTreeSet::new() };
+                let locked = Locked::new(who, listed, amount, reserve, open_parts);
                 self.escrows.insert(id, locked);
                 self.orders.of.insert(id, Order { buyer: who, seller, content, paid: 0, rated: false });
-            }
-            Operation::ClaimDelivery(op) => {
-                let order = &self.orders.of[&op.order];
-                assert!(order.seller == who && order.content.is_some(), "audit: who claims what");
-                let (opener, work) = (order.buyer, Work::Delivery);
-                let claim = Claim { opener, worker: who, work, bond: 0, rulings: [0; 2] };
-                assert!(self.claims.insert((op.order, 0), claim).is_none(), "audit: delivered twice");
             }
             Operation::AcceptDelivery(op) => {
                 assert_eq!(
@@ -114,11 +107,6 @@ impl Auditor {
                     "audit: an account other than the buyer accepted a delivery"
                 );
                 self.settle_delivery(op.order);
-            }
-            // Cancelling only moves the deadline. A scheduled action refunds the unpaid amount later.
-            Operation::EscrowCancel(op) => {
-                assert_eq!(self.escrows[&op.escrow].opener, who, "audit: a non-owner cancelled a task");
-                assert!(!self.orders.of.contains_key(&op.escrow), "audit: a seller was left with a promise");
             }
             Operation::RateOrder(op) => {
                 let order = self.orders.of.get_mut(&op.order).expect("audit: an unknown order was rated");

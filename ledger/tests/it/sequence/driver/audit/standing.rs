@@ -1,23 +1,17 @@
 //! Auditor model of reputation and confidence. A run covers only a few days, so decay is not modelled.
 
 use super::Auditor;
-use mesh30k_ledger::types::{AccountId, Scope, TxId};
-use std::collections::{BTreeMap, BTreeSet};
+use mesh30k_ledger::types::{AccountId, TxId};
+use std::collections::BTreeMap;
 
 pub const PAID: i128 = 2;
-pub const FALSE_RECEIPT: i128 = -100;
 pub const NEVER_OPENED: i128 = -20;
 pub const TOO_HIGH: i128 = -50;
-pub const TWO_VOTES: i128 = -300;
-const NEVER_SERVED: i128 = -10;
-/// An auction winner is penalised for not running the task only if it had at least this much time. Equals two challenge
-/// periods plus one ruling period.
-const WORK_MS: u64 = 2 * 3_000 + 12_000;
+pub const OFFENCE: i128 = -300;
 
 struct Won {
     winner: AccountId,
     expected: i128,
-    work_ms: u64,
 }
 
 #[derive(Default)]
@@ -25,8 +19,6 @@ pub struct Reputations {
     scores: BTreeMap<AccountId, i128>,
     confidence: BTreeMap<AccountId, i128>,
     won: BTreeMap<TxId, Won>,
-    contested: BTreeSet<TxId>,
-    frozen: BTreeSet<Scope>,
     reached: Vec<&'static str>,
 }
 
@@ -37,26 +29,18 @@ impl Auditor {
         (of(&self.standings.scores, 500), of(&self.standings.confidence, 500_000))
     }
 
-    /// Returns the coverage labels of auction outcomes since the last call.
+    /// Returns the coverage labels reached since the last call.
     pub fn reached(&mut self) -> Vec<&'static str> {
         std::mem::take(&mut self.standings.reached)
+    }
+
+    pub(super) fn reach(&mut self, label: &'static str) {
+        self.standings.reached.push(label);
     }
 
     pub(super) fn judged(&mut self, who: AccountId, by: i128) {
         let score = self.standings.scores.entry(who).or_insert(500);
         *score = (*score + by).clamp(0, 1_000);
-    }
-
-    pub(super) fn froze(&mut self, scope: Scope) {
-        self.standings.frozen.insert(scope);
-    }
-
-    pub(super) fn thawed(&mut self, scope: &Scope) {
-        self.standings.frozen.remove(scope);
-    }
-
-    pub(super) fn contested(&mut self, escrow: TxId) {
-        self.standings.contested.insert(escrow);
     }
 
     /// Asserts that the winner has the best bid. Bids are ranked by cost / (reputation x confidence), lowest first, as
@@ -76,19 +60,16 @@ impl Auditor {
         }
     }
 
-    pub(super) fn has_won(&mut self, order: TxId, winner: AccountId, expected: i128, work_ms: u64) {
-        self.standings.won.insert(order, Won { winner, expected, work_ms });
+    pub(super) fn has_won(&mut self, order: TxId, winner: AccountId, expected: i128) {
+        self.standings.won.insert(order, Won { winner, expected });
     }
 
     /// Updates the winner's confidence and reputation from the accuracy of its carbon prediction.
     ///
     /// An error of at most 10 % earns 2 reputation points, at most 25 % earns 1, and at most 50 % earns none. An error
-    /// of at most 75 % costs 1 point, and a larger one costs 2. A disputed receipt changes nothing.
+    /// of at most 75 % costs 1 point, and a larger one costs 2.
     pub(super) fn served(&mut self, order: &TxId, footprint_ug: i128) {
         let Some(Won { winner, expected, .. }) = self.standings.won.remove(order) else { return };
-        if self.standings.contested.contains(order) {
-            return self.standings.reached.push("order served, contested");
-        }
         let (low, high) = (expected.min(footprint_ug) + 10, expected.max(footprint_ug) + 10);
         let near = low * 1_000_000 / high;
         let confidence = self.standings.confidence.entry(winner).or_insert(500_000);
@@ -97,16 +78,5 @@ impl Auditor {
         let step = steps.iter().find(|(part, of, _)| low * of >= high * part).map_or(-2, |(_, _, step)| *step);
         self.standings.reached.push(if step > 0 { "order served as expected" } else { "order served unexpectedly" });
         self.judged(winner, step);
-    }
-
-    pub(super) fn never_served(&mut self, order: &TxId) {
-        let Some(won) = self.standings.won.remove(order) else { return };
-        let claimed = self.claims.contains_key(&(*order, 0));
-        if won.work_ms >= WORK_MS && !claimed && self.standings.frozen.is_empty() {
-            self.standings.reached.push("order never served");
-            self.judged(won.winner, NEVER_SERVED);
-        } else {
-            self.standings.reached.push("order never served, excused");
-        }
     }
 }

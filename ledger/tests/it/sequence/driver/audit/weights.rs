@@ -7,14 +7,17 @@ pub(super) fn weight(op: &Operation) -> i128 {
     match op {
         Operation::Transfer(_) | Operation::Vote(_) | Operation::Freeze(_) | Operation::Thaw(_) => 5,
         Operation::BatchTransfer(batch) => 3 * batch.transfers.len() as i128,
-        Operation::EscrowOpen(_) | Operation::EscrowCancel(_) => 10,
+        Operation::EscrowOpen(op) => {
+            10 + op.mandate.as_ref().map_or(0, |mandate| 10 * mandate.signatures.len() as i128)
+        }
+        Operation::EscrowDelegate(_) | Operation::EscrowCancel(_) => 10,
+        Operation::ProveFalseReceipt(op) => 100 + 10 * op.attestations.len() as i128,
         Operation::EscrowRelease(_) => 30,
         Operation::RegisterHost(batch) => 30 + 15 * batch.agents.len() as i128,
         Operation::Propose(_) => 50,
         Operation::Schedule(_) => 20,
         Operation::ProveEquivocation(_) => 100,
-        Operation::ClaimPart(_) | Operation::RuleClaim(_) | Operation::ClaimDelivery(_) => 40,
-        Operation::DisputeClaim(_) | Operation::OpenAuction(_) | Operation::SealBid(_) | Operation::OpenBid(_) => 20,
+        Operation::OpenAuction(_) | Operation::SealBid(_) | Operation::OpenBid(_) => 20,
         Operation::AttestContribution(_) => 15,
         Operation::RegisterContent(_) => 30,
         Operation::BuyUse(_) => 150,

@@ -1,0 +1,68 @@
+//! The progress line on stderr. It shares the terminal with the program's output and never overwrites it.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use mesh30k_api::tasks::{TaskState, TaskStatus};
+use mesh30k_terminal::count;
+
+use crate::output::note;
+
+/// Shows a task's progress on a terminal, and prints the reason why it is waiting on any stderr.
+#[derive(Default)]
+pub(super) struct Progress {
+    is_drawn: bool,
+    /// True if the program's output left the terminal's cursor in the middle of a line.
+    is_mid_line: bool,
+    reason: Option<String>,
+}
+
+impl Progress {
+    /// Prints the task's reason for waiting if it has changed, and redraws the line.
+    pub(super) fn update(&mut self, task: &TaskStatus) {
+        if task.state == TaskState::Running && task.reason != self.reason {
+            self.reason.clone_from(&task.reason);
+            if let Some(reason) = &task.reason {
+                self.end_line();
+                note(format_args!("task {} is waiting: {reason}", task.id.short()));
+            }
+        }
+        self.draw(task, task.parts_done);
+    }
+
+    /// Redraws the line.
+    pub(super) fn draw(&mut self, task: &TaskStatus, parts_done: u32) {
+        if !self.is_mid_line && io::stderr().is_terminal() {
+            put(&format!(
+                "\r\x1b[Ktask {}: {parts_done} of {} done ",
+                task.id.short(),
+                count(task.parts as usize, "part")
+            ));
+            self.is_drawn = true;
+        }
+    }
+
+    /// Removes the line. Call this before writing the program's output.
+    pub(super) fn clear(&mut self) {
+        if std::mem::take(&mut self.is_drawn) {
+            put("\r\x1b[K");
+        }
+    }
+
+    /// Records that the program's output was written to the terminal.
+    pub(super) const fn wrote_to_terminal(&mut self, ends_with_newline: bool) {
+        self.is_mid_line = !ends_with_newline;
+    }
+
+    /// Moves the cursor to the start of an empty line, so that a message can follow.
+    pub(super) fn end_line(&mut self) {
+        self.clear();
+        if std::mem::take(&mut self.is_mid_line) {
+            put("\n");
+        }
+    }
+}
+
+/// Errors are ignored, because the task does not depend on stderr.
+fn put(text: &str) {
+    let _ = io::stderr().write_all(text.as_bytes());
+}

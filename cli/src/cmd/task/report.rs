@@ -1,0 +1,260 @@
+//! Describes tasks as text and as JSON: the bill, and the output of `task list`, `task show` and `task logs`.
+
+use std::io;
+
+use anyhow::{Context as _, Result};
+use mesh30k_api::tasks::{Bill, PartRow, TaskState, TaskStatus, TimelineEntry};
+use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_runtime::clock::wall_ms;
+use mesh30k_terminal::{count, grouped, millis};
+use mesh30k_types::output::{Exit, OutputIndex};
+use serde_json::{Value, json};
+
+use super::archive::Archive;
+use crate::output::{self, from_now, line, note, or_dash, table};
+use crate::session::Session;
+use crate::units;
+
+/// Maximum number of parts that `task show` lists.
+const PARTS_SHOWN_MAX: usize = 20;
+/// Maximum number of timeline entries that `task show` lists, half from the start and half from the end.
+const ENTRIES_SHOWN_MAX: usize = 100;
+
+/// Additional fields of a JSON report.
+pub(crate) type Extra = serde_json::Map<String, Value>;
+
+/// Returns one line with the task's state and bill.
+pub(super) fn summary(task: &TaskStatus) -> String {
+    let took = task.ended.map(|ended| format!(" after {}", SpanMs(ended.since_ms(task.created)))).unwrap_or_default();
+    format!("task {} {}{took}: {}; {}", task.id.short(), task.state, parts_done(task), cost(&task.bill))
+}
+
+fn parts_done(task: &TaskStatus) -> String {
+    let Bill { paid_parts, verified_parts, local_parts, cached_parts, .. } = task.bill;
+    let kinds = [(paid_parts, "paid"), (verified_parts, "verified"), (local_parts, "local"), (cached_parts, "cached")];
+    let kinds: Vec<String> = kinds
+        .iter()
+        .filter(|(n, _)| *n > 0)
+        .map(|(n, kind)| format!("{} {kind}", mesh30k_terminal::grouped((*n).into())))
+        .collect();
+    let done = if task.parts_done < task.parts { format!("{} of ", task.parts_done) } else { String::new() };
+    let kinds = if kinds.is_empty() { String::new() } else { format!(" ({})", kinds.join(", ")) };
+    format!("{done}{}{kinds}", count(task.parts as usize, "part"))
+}
+
+fn cost(bill: &Bill) -> String {
+    let price = if bill.cost_uftns.is_zero() && bill.fees_uftns.is_zero() {
+        "free".to_owned()
+    } else {
+        format!("{} + {} in fees", bill.cost_uftns, bill.fees_uftns)
+    };
+    format!("{price}, {}, {} CO2e", units::energy(bill.energy_mj), units::carbon(bill.carbon_ug))
+}
+
+/// Names the hosts that returned false results, if there are any.
+pub(super) fn liars(task: &TaskStatus) -> Option<String> {
+    let nodes: Vec<String> = task.liars.iter().map(|node| format!("node {node}")).collect();
+    (!nodes.is_empty()).then(|| {
+        format!(
+            "{} returned a false result, which was not paid. To have the host slashed, run `mesh30k task \
+             prove {}`; this discloses the part's input to the validators.",
+            nodes.join(" and "),
+            task.id.short()
+        )
+    })
+}
+
+/// Explains why `part` has no result, and what to do next.
+pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
+    let id = task.id.short();
+    let cause = match (task.state, &task.reason) {
+        (TaskState::Failed, Some(reason)) => format!("task {id} failed: {reason}"),
+        (TaskState::Failed, None) => format!("task {id} failed"),
+        (TaskState::Cancelled, _) => format!("task {id} was cancelled"),
+        (TaskState::Running | TaskState::Done, _) => {
+            return format!("part {part} of task {id} has no result yet; wait for it with `mesh30k task wait {id}`");
+        }
+    };
+    if cause.contains("mesh30k task retry") {
+        return cause;
+    }
+    let kept = match task.parts_done {
+        0 => String::new(),
+        _ => format!(", or fetch the finished ones with `mesh30k task result {id}`"),
+    };
+    format!("{cause}\nIf the cause is temporary, run the unfinished parts with `mesh30k task retry {id}`{kept}.")
+}
+
+/// Describes a task after a request to cancel it.
+pub(super) fn cancelled(task: &TaskStatus) -> String {
+    let refund = if task.is_settled {
+        "all unspent money is refunded".to_owned()
+    } else {
+        format!("the node is still refunding {}", task.bill.locked_uftns)
+    };
+    format!("{}; {refund}", summary(task))
+}
+
+/// Prints the id of a task that continues in the background. Returns the exit code.
+pub(super) fn detached(session: &Session, task: &TaskStatus, mut extra: Extra) -> Result<u8> {
+    if session.wants_json() {
+        extra.insert("task".to_owned(), serde_json::to_value(task)?);
+        output::json(&extra)?;
+    } else {
+        line(task.id);
+        let files = task.output_dir.as_ref().map(|dir| format!(" Its files will appear in {dir}.")).unwrap_or_default();
+        note(format_args!(
+            "The task runs in the background.{files} Wait for it and get its output with `mesh30k task wait {}`.",
+            task.id.short()
+        ));
+    }
+    Ok(0)
+}
+
+/// Prints the task, its parts and its timeline. A part's `stdout` is null if the node has no result for it.
+pub(super) fn print_json(client: &ApiClient, task: &TaskStatus, mut report: Extra) -> Result<()> {
+    let mut parts = Vec::new();
+    for row in client.task_parts(&task.id)? {
+        let stdout = match row.result.as_ref().map(|_| client.part_stdout(&task.id, row.part)) {
+            None | Some(Err(ClientError::Refused(_))) => None,
+            Some(stdout) => Some(String::from_utf8_lossy(&stdout?).into_owned()),
+        };
+        parts.push(json!({ "part": row.part, "name": row.name, "result": row.result, "stdout": stdout }));
+    }
+    report.insert("task".to_owned(), serde_json::to_value(task)?);
+    report.insert("parts".to_owned(), parts.into());
+    report.insert("timeline".to_owned(), serde_json::to_value(client.task_timeline(&task.id)?)?);
+    output::json(&report)
+}
+
+pub(super) fn list(session: &Session) -> Result<()> {
+    let tasks = session.home_node()?.tasks()?;
+    if session.wants_json() {
+        return output::json(&tasks);
+    }
+    if tasks.is_empty() {
+        note("This node has no tasks; start one with `mesh30k task run`.");
+        return Ok(());
+    }
+    let now = TimeMs(wall_ms());
+    let rows = tasks.iter().map(|task| {
+        vec![
+            task.id.short(),
+            task.label.clone(),
+            task.state.to_string(),
+            format!("{}/{}", task.parts_done, task.parts),
+            or_dash(task.exit_code),
+            task.bill.cost_uftns.to_string(),
+            from_now(now, task.created),
+        ]
+    });
+    table(&["task", "program", "state", "parts", "exit", "cost", "created"], &[3, 4, 5], rows.collect());
+    Ok(())
+}
+
+pub(super) fn show(session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<()> {
+    if session.wants_json() {
+        return print_json(client, task, Extra::new());
+    }
+    let exit = task.exit_code.map(|code| format!(", exit code {code}")).unwrap_or_default();
+    let locked = task.bill.locked_uftns;
+    let fields = [
+        ("task", Some(task.id.to_string())),
+        ("program", Some(task.label.clone())),
+        ("state", Some(format!("{}{exit}", task.state))),
+        ("reason", task.reason.clone()),
+        ("created", Some(format!("{} ({})", units::utc(task.created), from_now(TimeMs(wall_ms()), task.created)))),
+        ("took", task.ended.map(|ended| SpanMs(ended.since_ms(task.created)).to_string())),
+        ("done", Some(parts_done(task))),
+        ("bill", Some(format!("{}, {} fuel", cost(&task.bill), grouped(task.bill.fuel)))),
+        ("locked", (!locked.is_zero()).then(|| locked.to_string())),
+        ("payer", Some(session.names().of(&task.payer))),
+        ("output", task.output_dir.clone()),
+        ("warning", liars(task)),
+    ];
+    for (name, value) in fields {
+        value.iter().for_each(|value| line(format!("{name:<8} {value}")));
+    }
+    show_parts(client.task_parts(&task.id)?);
+    show_timeline(task.created, &client.task_timeline(&task.id)?);
+    Ok(())
+}
+
+/// Lists the parts. In a large task, failed and unfinished parts take precedence.
+fn show_parts(mut parts: Vec<PartRow>) {
+    let hidden = parts.len().saturating_sub(PARTS_SHOWN_MAX);
+    parts.sort_by_key(|row| row.result.as_ref().map_or(1, |result| if result.exit == Exit::Code(0) { 2 } else { 0 }));
+    parts.truncate(PARTS_SHOWN_MAX);
+    parts.sort_by_key(|row| row.part);
+    let rows = parts.iter().map(|row| {
+        let run = row.result.as_ref().and_then(|result| result.run);
+        let source = match run {
+            Some(run) if run.is_verified => "verified",
+            Some(run) if run.payment.is_some() => "not verified",
+            Some(_) => "local",
+            None if row.result.is_some() => "cached",
+            None => "none",
+        };
+        vec![
+            format!("{} {}", row.part, row.name).trim_end().to_owned(),
+            source.to_owned(),
+            or_dash(row.result.as_ref().map(|result| result.exit.code())),
+            or_dash(run.map(|run| run.host)),
+            or_dash(run.map(|run| millis(run.wall_us))),
+            or_dash(run.map(|run| grouped(run.fuel))),
+            or_dash(run.map(|run| run.cost_uftns)),
+        ]
+    });
+    line("");
+    table(&["part", "result", "exit", "node", "took", "fuel", "cost"], &[2, 3, 4, 5, 6], rows.collect());
+    if hidden > 0 {
+        line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
+    }
+}
+
+fn show_timeline(start: TimeMs, entries: &[TimelineEntry]) {
+    let row = |entry: &TimelineEntry| {
+        let ms = entry.at.since_ms(start);
+        let time = format!("+{}.{:03} s", ms / 1_000, ms % 1_000);
+        vec![time, or_dash(entry.part), entry.stage.to_string(), entry.detail.clone()]
+    };
+    let mut rows: Vec<Vec<String>> = entries.iter().map(row).collect();
+    if rows.len() > ENTRIES_SHOWN_MAX {
+        let hidden = ENTRIES_SHOWN_MAX / 2..rows.len() - ENTRIES_SHOWN_MAX / 2;
+        let gap = format!("{} more entries; --json lists all", grouped(hidden.len() as u64));
+        rows.splice(hidden, [vec!["...".to_owned(), String::new(), String::new(), gap]]);
+    }
+    line("");
+    table(&["time", "part", "stage", "detail"], &[0, 1], rows);
+}
+
+/// Prints the stderr of each finished part. Like `tail`, it adds headings if there are several parts.
+pub(super) fn logs(session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<()> {
+    let mut logs = Vec::new();
+    for row in client.task_parts(&task.id)?.iter().filter(|row| row.result.is_some()) {
+        let Some(mut archive) = Archive::open(client, task.id, row.part)? else { continue };
+        let index = OutputIndex::read(&mut archive)?;
+        if index.stderr_bytes == 0 {
+            continue;
+        }
+        archive.copy_to(index.stdout_bytes, &mut io::sink())?;
+        if session.wants_json() {
+            let mut stderr = Vec::new();
+            archive.copy_to(index.stderr_bytes, &mut stderr)?;
+            logs.push(json!({ "part": row.part, "name": row.name, "stderr": String::from_utf8_lossy(&stderr) }));
+            continue;
+        }
+        if task.parts > 1 {
+            line(format!("==> {} <==", format!("part {} {}", row.part, row.name).trim_end()));
+        }
+        match archive.copy_to(index.stderr_bytes, &mut io::stdout()) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+            copied => copied.context("the output could not be written")?,
+        }
+        if task.parts > 1 && !archive.is_after_newline() {
+            line("");
+        }
+    }
+    if session.wants_json() { output::json(&logs) } else { Ok(()) }
+}

@@ -1,0 +1,107 @@
+//! Submits a task and stays attached to it. Like a local process, the task ends on Ctrl-C or when stdout is closed.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+
+use anyhow::{Context as _, Result};
+use mesh30k_api::tasks::TaskStatus;
+use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_ledger::types::Hash;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use super::delivery::{ClosedStdout, Delivery};
+use super::report::{self, Extra};
+use super::request::Prepared;
+use crate::exit::{ExitCode, ProgramExit};
+use crate::output::{self, note};
+use crate::session::Session;
+
+/// What the main thread waits for. The delivery has its own thread, because a full pipe can block it indefinitely.
+enum Event {
+    Delivered(Box<Result<Delivery>>),
+    Interrupted,
+}
+
+/// Runs a command that exits with the code of a task's program. Every failure of the command itself gets one code, so
+/// that a script can tell the two apart.
+pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<()> {
+    let code = match command().and_then(|code| output::complete().map(|()| code)) {
+        Ok(0) => return Ok(()),
+        Ok(code) => code,
+        Err(error) if error.is::<ClosedStdout>() => ExitCode::ClosedStdout as u8,
+        Err(error) => {
+            output::error(&error);
+            ExitCode::MeshFailed as u8
+        }
+    };
+    Err(ProgramExit(code).into())
+}
+
+/// Submits the task, delivers its results and returns the program's exit code. `extra` is added to the JSON report.
+pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8> {
+    let Prepared { client, spec, is_detached } = task;
+    let submit = || match client.submit_task(&spec) {
+        Err(error @ ClientError::Unreachable { .. }) => {
+            Err(error).with_context(|| format!("task {} may have started; see `mesh30k task list`", spec.id.short()))
+        }
+        submitted => Ok(submitted?),
+    };
+    if is_detached {
+        let task = submit()?;
+        if task.output_dir.is_some() {
+            save_in_background(&client, &task.id)?;
+        }
+        return report::detached(session, &task, extra);
+    }
+    // Each of the two threads sends one event.
+    let (sender, events) = sync_channel(2);
+    on_interrupt(sender.clone())?;
+    let delivery = Delivery::new(client.clone(), submit()?, None, session.wants_json())?;
+    thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
+    let id = spec.id.short();
+    match events.recv()? {
+        Event::Delivered(delivery) => match *delivery {
+            Err(error) if error.is::<ClosedStdout>() => cancel(&client, &spec.id).and(Err(error)),
+            delivery => delivery?.finish(extra),
+        },
+        Event::Interrupted => {
+            note(format_args!("cancelling task {id}; press Ctrl-C again to leave without waiting for the refund"));
+            note(report::cancelled(&cancel(&client, &spec.id)?));
+            Ok(ExitCode::Interrupted as u8)
+        }
+    }
+}
+
+/// Starts a `task wait` that outlives this command and writes the task's output files. The node does not write them
+/// itself, because it may not have the user's permissions.
+fn save_in_background(client: &ApiClient, id: &Hash) -> Result<()> {
+    let start = || {
+        let mut wait = Command::new(std::env::current_exe()?);
+        wait.args(["task", "wait", &id.to_string(), "--api", client.base()]).process_group(0);
+        wait.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+    };
+    let advice = || format!("the task runs, but its files are saved only by `mesh30k task wait {}`", id.short());
+    start().map(drop).with_context(advice)
+}
+
+/// Cancels a task and waits for the refund.
+pub(super) fn cancel(client: &ApiClient, id: &Hash) -> Result<TaskStatus> {
+    let advice = || format!("the cancellation is not confirmed; check with `mesh30k task show {}`", id.short());
+    client.cancel_task(id).with_context(advice)
+}
+
+/// Sends an event on the first SIGINT or SIGTERM, and exits on the second.
+fn on_interrupt(events: SyncSender<Event>) -> Result<()> {
+    let mut signals = Signals::new([SIGINT, SIGTERM]).context("cannot install the signal handler")?;
+    thread::spawn(move || {
+        let mut received = signals.forever();
+        received.next();
+        drop(events.send(Event::Interrupted));
+        received.next();
+        std::process::exit(ExitCode::Interrupted as i32);
+    });
+    Ok(())
+}

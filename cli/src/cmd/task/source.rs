@@ -1,0 +1,206 @@
+//! The `PROGRAM` argument: where a task's program comes from.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use mesh30k_api::tasks::{AgentQuery, TaskSpec};
+use mesh30k_client::ApiClient;
+use mesh30k_client::tasks::{agent_task, wasm_task};
+use mesh30k_config::running::data_home;
+use mesh30k_ledger::types::{Capabilities, Hash};
+use mesh30k_sandbox::check_module_header;
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::MODULE_BYTES_MAX;
+use sha2::{Digest as _, Sha256};
+
+use crate::content::hash_file;
+use crate::exit::UsageError;
+use crate::fetch::fetch;
+use crate::files::{read_text, replace};
+use crate::output::note;
+use crate::session::Session;
+
+/// Number of bytes that are read to recognise a WebAssembly module.
+const HEADER_BYTES: u64 = 1_024;
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// A program, as the user names it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A local file with a valid WebAssembly header.
+    File(PathBuf),
+    Url(String, Checksum),
+    Blob(Hash),
+    Agent(AgentQuery),
+}
+
+/// The expected hash of a download.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Checksum {
+    Blake3(Hash),
+    Sha256(Hash),
+}
+
+impl Source {
+    /// Resolves the argument without contacting the node.
+    pub(crate) fn parse(session: &Session, text: &str) -> Result<Self> {
+        if text.starts_with("https://") || text.starts_with("http://") {
+            return Ok(parse_url(text)?);
+        }
+        let path = Path::new(text);
+        // An attached agent often has the name of its script, so a plain word is a file only if that file is a module.
+        let is_path = text.contains('/') || text.ends_with(".wasm") || (text.contains('.') && path.is_file());
+        match check_file(path) {
+            Ok(()) => return Ok(Self::File(path.to_owned())),
+            Err(error) if is_path => return Err(error),
+            Err(_) => {}
+        }
+        if let Ok(hash) = text.parse() {
+            return Ok(Self::Blob(hash));
+        }
+        let (name, owner) = text.split_once('@').map_or((text, None), |(name, owner)| (name, Some(owner)));
+        let mut query = AgentQuery { skill: name.parse().ok(), ..AgentQuery::default() };
+        if query.skill.is_none() {
+            let invalid = || UsageError(format!("`{text}` is not a file, a URL, a blob hash or an agent's name"));
+            query.name = Some(name.parse().map_err(|_| invalid())?);
+        }
+        query.owner = owner.map(|owner| session.account(owner)).transpose()?;
+        Ok(Self::Agent(query))
+    }
+
+    /// Stores the module in the node, if there is one. Returns a task without parts, whose only argument is the
+    /// file name without `.wasm`.
+    pub(super) fn store(&self, client: &ApiClient) -> Result<TaskSpec> {
+        let (name, module) = match self {
+            Self::Agent(query) => return Ok(agent_task(*query, &[])),
+            Self::File(path) => (file_name(&path.to_string_lossy()), client.put_blob_file(path)?),
+            Self::Url(url, checksum) => {
+                (file_name(url.split('?').next().unwrap_or(url)), store_download(client, url, *checksum)?)
+            }
+            Self::Blob(hash) => {
+                let missing = || format!("the node has no blob {hash}; store the module with `mesh30k blob put`");
+                (hash.short(), stored(client, hash)?.with_context(missing)?)
+            }
+        };
+        let task = wasm_task(name.strip_suffix(".wasm").unwrap_or(&name), module, &[], &[]);
+        Ok(TaskSpec { label: name, ..task })
+    }
+
+    /// Returns the module hash and the capability that an escrow for this program must name.
+    pub(crate) fn escrow_terms(&self, session: &Session) -> Result<(Hash, Capabilities)> {
+        let module = match self {
+            Self::File(path) => hash_file(path).with_context(|| format!("cannot read {}", path.display()))?,
+            Self::Blob(hash) | Self::Url(_, Checksum::Blake3(hash)) => *hash,
+            Self::Url(url, checksum) => Hash::of(&download(url, *checksum)?),
+            Self::Agent(query) => {
+                let agents = if query.skill.is_some() { Vec::new() } else { session.client()?.sellers(None)? };
+                let skill = query.skill.or_else(|| agents.iter().find(|row| row.name == query.name)?.skill());
+                let unknown = || UsageError(format!("`{query}` is neither a file nor an active attached agent"));
+                return Ok(skill.map(|skill| (skill.module(), skill.capability())).ok_or_else(unknown)?);
+            }
+        };
+        Ok((module, Capabilities::COMPUTE))
+    }
+}
+
+fn parse_url(text: &str) -> Result<Source, UsageError> {
+    let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
+    let checksum = match fragment.strip_prefix("sha256=") {
+        Some(digits) => digits.to_ascii_lowercase().parse().map(Checksum::Sha256),
+        None => fragment.to_ascii_lowercase().parse().map(Checksum::Blake3),
+    };
+    checksum.map(|checksum| Source::Url(url.to_owned(), checksum)).map_err(|_| {
+        UsageError(format!(
+            "the URL needs a hash of 64 hexadecimal digits, so that the download can be verified; write \
+             {url}#sha256=HEX with the publisher's checksum, or {url}#HEX with the output of b3sum"
+        ))
+    })
+}
+
+fn file_name(path: &str) -> String {
+    path.rsplit('/').next().unwrap_or(path).to_owned()
+}
+
+fn check_file(path: &Path) -> Result<()> {
+    let shown = path.display();
+    let metadata = fs::metadata(path).with_context(|| format!("cannot read {shown}"))?;
+    if !metadata.is_file() {
+        bail!("{shown} is not a regular file; name a .wasm file");
+    }
+    if metadata.len() > MODULE_BYTES_MAX {
+        bail!("{shown} has {} bytes, but a module may have at most {MODULE_BYTES_MAX}", metadata.len());
+    }
+    let mut header = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header));
+    read.with_context(|| format!("cannot read {shown}"))?;
+    Ok(check_module_header(&header).map_err(|error| UsageError(format!("cannot run {shown}: {error}")))?)
+}
+
+/// Returns the blob with this hash, if the node has it.
+fn stored(client: &ApiClient, hash: &Hash) -> Result<Option<BlobRef>> {
+    Ok(client.find_blob(hash)?)
+}
+
+/// Downloads a module into the node, unless the node already has it.
+fn store_download(client: &ApiClient, url: &str, checksum: Checksum) -> Result<BlobRef> {
+    let known = match checksum {
+        Checksum::Blake3(hash) => Some(hash),
+        Checksum::Sha256(sha256) => {
+            alias_file(&sha256).and_then(|file| read_text(&file, 64)).ok().and_then(|text| text.parse().ok())
+        }
+    };
+    if let Some(hash) = known
+        && let Some(blob) = stored(client, &hash)?
+    {
+        return Ok(blob);
+    }
+    let blob = client.put_blob_bytes(&download(url, checksum)?)?;
+    if let Checksum::Sha256(sha256) = checksum {
+        // Without the alias, the next run only downloads the module again.
+        drop(alias_file(&sha256).and_then(|file| replace(&file, &blob.hash.to_string())));
+    }
+    Ok(blob)
+}
+
+/// Returns the file that records the blob hash of a verified download with this SHA-256 hash.
+fn alias_file(sha256: &Hash) -> Result<PathBuf> {
+    let dir = data_home()?.join("sha256");
+    fs::create_dir_all(&dir)?;
+    Ok(dir.join(sha256.to_string()))
+}
+
+fn download(url: &str, checksum: Checksum) -> Result<Vec<u8>> {
+    note(format_args!("downloading {url}"));
+    let bytes = fetch(url, MODULE_BYTES_MAX, DOWNLOAD_TIMEOUT)?;
+    let (algorithm, expected, found) = match checksum {
+        Checksum::Blake3(expected) => ("BLAKE3", expected, Hash::of(&bytes)),
+        Checksum::Sha256(expected) => ("SHA-256", expected, Hash(Sha256::digest(&bytes).into())),
+    };
+    if found != expected {
+        bail!(
+            "{url} has the {algorithm} hash {found}, not {expected}; check the URL and the hash (#HEX is BLAKE3, and \
+             #sha256=HEX is SHA-256)"
+        );
+    }
+    check_module_header(&bytes).map_err(|error| anyhow!("cannot run {url}: {error}"))?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn url_needs_a_complete_hash() {
+        let (url, hash) = ("https://example.org/a.wasm", Hash([0xab; 32]));
+        let parsed = |fragment: &str| parse_url(&format!("{url}{fragment}")).map_err(|error| error.0);
+        assert_eq!(parsed(&format!("#{hash}")), Ok(Source::Url(url.to_owned(), Checksum::Blake3(hash))));
+        assert_eq!(parsed(&format!("#sha256={hash}")), Ok(Source::Url(url.to_owned(), Checksum::Sha256(hash))));
+        for fragment in ["", "#", "#abab", "#sha256="] {
+            assert!(parsed(fragment).unwrap_err().contains("a.wasm#sha256=HEX"), "{fragment}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Slashing of a host that signed a false task receipt.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Attestation, TaskReceipt};
+use crate::features::reputation;
+use crate::features::staking::StakeRole;
+use crate::features::staking::slash::{Slashed, penalize};
+use crate::features::topology::{NodeRecord, RetiredHostKeys};
+use crate::rejection::{Done, Rejection};
+use crate::state::keyspace::key;
+use crate::working::{Call, ExecError, WorkingState};
+
+/// Key prefix of punished reports. The value is the id of the transaction that proved the report false.
+const PUNISHED: &[u8] = b"cz";
+const WHOLE_BOND_PPM: u64 = 1_000_000;
+
+/// Proves that a host signed a false receipt. Slashes the host account's whole host bond, including stake that is
+/// unbonding, and jails the account even if it has no bond. Each receipt is punished once.
+///
+/// Anyone may send the proof and receives `slash_reward_ppm` of the bond. The rest is burned, so a host that accuses
+/// itself from another account always loses. The receipts of a jailed host remain payable, because a requester must
+/// pay to decrypt an output that it has already verified.
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+pub struct ProveFalseReceipt {
+    /// Must be signed by the host's current key, or by a key that it replaced within the unbonding period.
+    pub receipt: Box<TaskReceipt>,
+    /// Attestations by a quorum of the current validators, in any order. Others are ignored.
+    pub attestations: Vec<Attestation>,
+}
+
+impl ProveFalseReceipt {
+    pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<Slashed, ExecError> {
+        let (report, context) = (&self.receipt.report, working.chain.context);
+        let punished = key(PUNISHED, &[report.signing_hash(&context).as_bytes()]);
+        if working.get(&punished)?.is_some() {
+            return Err(Rejection::AlreadyDone(Done::OffencePunished).into());
+        }
+        let host: NodeRecord =
+            working.read(&NodeRecord::key(report.host))?.ok_or(Rejection::UnknownNode(report.host))?;
+        let retired: RetiredHostKeys = working.read(&RetiredHostKeys::key(host.id))?.unwrap_or_default();
+        if !retired.slashable(host.host_key, working.now).any(|key| self.receipt.is_signed_by_host(&key, &context)) {
+            return Err(Rejection::BadHostSignature.into());
+        }
+        self.check_quorum(working)?;
+        working.write(punished, &call.id);
+        working.adjust_reputation(&host.account, reputation::FALSE_RECEIPT, &call.id)?;
+        let (amount, reward) = penalize(working, &host.account, StakeRole::Host, WHOLE_BOND_PPM, &call.account)?;
+        let jailed_until = working.jail(&host.account, &call.id)?;
+        Ok(Slashed { account: host.account, amount, reward, jailed_until })
+    }
+
+    /// Verifies at most one attestation per current validator.
+    fn check_quorum(&self, working: &WorkingState<'_>) -> Result<(), Rejection> {
+        let (validators, context) = (&working.chain.validators, &working.chain.context);
+        let attested = validators.0.iter().filter(|validator| {
+            let own = self.attestations.iter().find(|attestation| attestation.validator == validator.node);
+            own.is_some_and(|attestation| attestation.is_valid(&self.receipt.report, context, &validator.key))
+        });
+        let (found, quorum) = (attested.count() as u64, validators.quorum() as u64);
+        if found < quorum { Err(Rejection::TooFewAttestations { found, quorum }) } else { Ok(()) }
+    }
+}

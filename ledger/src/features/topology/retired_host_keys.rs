@@ -1,0 +1,41 @@
+//! Host keys that were rotated out but remain slashable, so that a host cannot disown a false receipt.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use serde::{Deserialize, Serialize};
+
+use crate::keys::PublicKey;
+use crate::rejection::{Limit, Rejection};
+use crate::state::keyspace::key;
+use crate::types::{NodeId, TimeMs};
+
+/// Maximum number of host key rotations per node within one unbonding period.
+pub const MAX_RETIRED_HOST_KEYS: usize = 8;
+
+/// A node's previous host keys, each with the time until which it is slashable.
+#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct RetiredHostKeys(Vec<(PublicKey, TimeMs)>);
+
+impl RetiredHostKeys {
+    /// Key prefix of these records.
+    pub(crate) const PREFIX: &'static [u8] = b"cZ";
+
+    pub(crate) fn key(node: NodeId) -> Vec<u8> {
+        key(Self::PREFIX, &[&node.0.to_be_bytes()])
+    }
+
+    /// Iterates over the keys that are slashable at `now`, starting with the node's `current` key.
+    pub(crate) fn slashable(&self, current: PublicKey, now: TimeMs) -> impl Iterator<Item = PublicKey> {
+        std::iter::once(current).chain(self.0.iter().filter(move |(_, until)| now < *until).map(|(key, _)| *key))
+    }
+
+    /// Adds a key that stays slashable for `unbonding_ms`, and drops the expired keys.
+    pub(crate) fn retire(&mut self, key: PublicKey, now: TimeMs, unbonding_ms: u64) -> Result<(), Rejection> {
+        self.0.retain(|(_, until)| now < *until);
+        if self.0.len() >= MAX_RETIRED_HOST_KEYS {
+            let (found, max) = (self.0.len() as u64, MAX_RETIRED_HOST_KEYS as u64);
+            return Err(Rejection::TooMany { what: Limit::HostKeyRotations, found, max });
+        }
+        self.0.push((key, now.plus_ms(unbonding_ms)));
+        Ok(())
+    }
+}

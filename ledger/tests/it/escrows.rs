@@ -1,0 +1,148 @@
+//! Who can move an escrow, and how much a part costs.
+
+use crate::common::tasks::{PART, RESERVE, escrow_terms, mesh, open, receipt, report};
+use crate::common::{World, alice, bob, id_of, key, operator, register};
+use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReport, carbon_ug};
+use mesh30k_ledger::features::pricing::Price;
+use mesh30k_ledger::features::purpose::Purpose;
+use mesh30k_ledger::features::staking::StakeRole;
+use mesh30k_ledger::features::topology::AgentRegistration;
+use mesh30k_ledger::operation::*;
+use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::query;
+use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, EscrowId, Hash, Uftns};
+
+fn release(world: &World, escrow: EscrowId, report: TaskReport) -> Operation {
+    Operation::EscrowRelease(EscrowRelease { escrow, receipt: receipt(world, report) })
+}
+
+fn pay(world: &mut World, escrow: EscrowId, report: TaskReport) -> Price {
+    match world.must(&alice(), release(world, escrow, report)).1 {
+        Outcome::Executed { effect: Effect::PartReleased(PartReleased { price, .. }), .. } => price,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn delegate(escrow: EscrowId, manager: &mesh30k_ledger::keys::SecretKey) -> Operation {
+    Operation::EscrowDelegate(EscrowDelegate { escrow, manager: id_of(manager) })
+}
+
+#[test]
+fn c3_host_cannot_be_paid_above_limit() {
+    let mut world = mesh(World::new());
+    let escrow = open(&mut world, 3, 600_000);
+    let price = Uftns(PART.0 + 1);
+    let refused = world.one(&alice(), release(&world, escrow, TaskReport { price, ..report(0) }));
+    assert_eq!(refused.rejection(), Some(&Rejection::PriceAboveLimit { price, limit: PART }));
+    assert_eq!(pay(&mut world, escrow, TaskReport { price: PART, ..report(0) }).base, PART);
+    // Invented fuel earns nothing.
+    assert_eq!(pay(&mut world, escrow, TaskReport { fuel: u64::MAX, ..report(1) }).base, Uftns(5_000));
+    // Invented energy costs at most the reserve: 1 kWh is 285 g here, or 28.5 FTNS.
+    let energy_mj = 3_600_000_000;
+    let dirty = TaskReport { energy_mj, carbon_ug: carbon_ug(energy_mj, 380_000, 250_000).unwrap(), ..report(2) };
+    let price = pay(&mut world, escrow, dirty);
+    assert_eq!((price.carbon, price.uncovered), (RESERVE, Uftns(28_500_000 - RESERVE.0)));
+}
+
+#[test]
+fn c4_amount_below_price_buys_nothing() {
+    let mut world = mesh(World::new());
+    let cheap = EscrowOpen { amount_per_part: Uftns(1), ..escrow_terms(&world, 1, 600_000) };
+    let (cheap, _) = world.must(&alice(), Operation::EscrowOpen(cheap));
+    let refused = world.one(&alice(), release(&world, cheap, report(0)));
+    assert_eq!(refused.rejection(), Some(&Rejection::PriceAboveLimit { price: Uftns(5_000), limit: Uftns(1) }));
+    let mut lowered = receipt(&world, report(0));
+    lowered.report.price = Uftns(1);
+    let refused = world.one(&alice(), Operation::EscrowRelease(EscrowRelease { escrow: cheap, receipt: lowered }));
+    assert_eq!(refused.rejection(), Some(&Rejection::BadHostSignature));
+    // The host reveals the output only once the part is released.
+    assert!(!query::escrow(&world.state, &cheap).unwrap().unwrap().is_released(0));
+}
+
+#[test]
+fn c5_only_opener_or_manager_can_move_escrow() {
+    let mut world = mesh(World::new());
+    world.must(&key(1), Operation::Bond(Bond { role: StakeRole::Host, amount: Uftns::ftns(10) }));
+    let escrow = open(&mut world, 3, 600_000);
+    world.must(&alice(), delegate(escrow, &key(3)));
+    world.must(&alice(), delegate(escrow, &bob()));
+    let before = query::escrow(&world.state, &escrow).unwrap();
+    let moves = [
+        Operation::DeclarePurpose(DeclarePurpose { escrow, purpose: Purpose::Education }),
+        release(&world, escrow, report(0)),
+        Operation::EscrowCancel(EscrowCancel { escrow }),
+    ];
+    let not_opener = Rejection::NotOpener { opener: id_of(&alice()) };
+    // The bonded host, a reviewer, the former manager and the operator.
+    for who in [key(1), key(2), key(3), operator()] {
+        for op in moves.iter().cloned().chain([delegate(escrow, &who)]) {
+            assert_eq!(world.one(&who, op).rejection(), Some(&not_opener));
+        }
+    }
+    for op in [delegate(escrow, &key(1)), Operation::ReserveQuota(ReserveQuota { escrow, units: 0 })] {
+        assert_eq!(world.one(&bob(), op).rejection(), Some(&not_opener));
+    }
+    assert_eq!(query::escrow(&world.state, &escrow).unwrap(), before);
+    let balance = world.balance(&id_of(&alice()));
+    for op in moves {
+        world.must(&bob(), op);
+    }
+    assert_eq!(world.balance(&id_of(&alice())), balance + 45_000 - 4_026, "refunds go to the opener");
+}
+
+#[test]
+fn failed_part_is_paid() {
+    let mut world = mesh(World::new());
+    let escrow = open(&mut world, 1, 600_000);
+    assert_eq!(pay(&mut world, escrow, TaskReport { exit_code: 3, ..report(0) }).base, Uftns(5_000));
+}
+
+#[test]
+fn cancel_refunds_in_same_transaction() {
+    let mut world = mesh(World::new());
+    let escrow = open(&mut world, 3, 600_000);
+    pay(&mut world, escrow, report(0));
+    let before = world.balance(&id_of(&alice()));
+    let (_, outcome) = world.must(&alice(), Operation::EscrowCancel(EscrowCancel { escrow }));
+    assert_eq!(world.balance(&id_of(&alice())), before + 30_000 - outcome.fee().0);
+    assert_eq!(query::escrow(&world.state, &escrow).unwrap().unwrap().status, EscrowStatus::Refunded);
+    let late = world.one(&alice(), release(&world, escrow, report(1)));
+    assert_eq!(late.rejection(), Some(&Rejection::EscrowClosed(escrow)));
+    assert_eq!(world.run(600_000, vec![]).1.due, []);
+}
+
+#[test]
+fn closed_escrow_leaves_one_record() {
+    let mut world = mesh(World::new());
+    let (settled, cancelled) = (open(&mut world, 1, 600_000), open(&mut world, 1, 600_000));
+    pay(&mut world, settled, report(0));
+    world.must(&alice(), Operation::EscrowCancel(EscrowCancel { escrow: cancelled }));
+    for escrow in [settled, cancelled] {
+        assert_eq!(world.state.entries().filter(|(key, _)| key.ends_with(&escrow.0)).count(), 1);
+    }
+}
+
+#[test]
+fn locked_amount_is_close_to_price() {
+    let world = World::new();
+    let reserve = |price| query::needed_reserve(&world.state, &id_of(&bob()), Uftns(price), &Hash::ZERO).unwrap();
+    assert_eq!([10_000, 100, 1].map(|price| reserve(price).total().0), [2_000 + 1_500, 20 + 15, 1 + 5]);
+}
+
+#[test]
+fn agent_is_paid_only_for_its_capabilities() {
+    let mut world = mesh(World::new());
+    let sensor = AgentRegistration {
+        key: key(77).public(),
+        class: AgentClass::E,
+        capabilities: Capabilities::SENSE.union(Capabilities::RELAY),
+    };
+    assert!(world.one(&key(1), register(None, vec![sensor])).is_executed());
+    let escrow = open(&mut world, 2, 60_000);
+    let mut foreign = report(0);
+    foreign.agent = AgentId(41);
+    let receipt = foreign.sign(&world.context, &key(1), &key(77));
+    let refused = world.one(&alice(), Operation::EscrowRelease(EscrowRelease { escrow, receipt }));
+    assert!(matches!(refused.rejection(), Some(Rejection::NotCapable { .. })));
+}

@@ -1,0 +1,76 @@
+//! `/v1/blobs`: files and directories, named by their hash. Every request requires the owner token.
+//!
+//! A hash in a path may be abbreviated to four or more digits, if the node has the blob.
+
+use mesh30k_ledger::types::{AccountId, NodeId};
+use mesh30k_types::blob::BlobRef;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The default number of replicas of a model.
+pub const MODEL_COPIES: u8 = 5;
+
+/// A blob on this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BlobRow {
+    pub blob: BlobRef,
+    pub is_directory: bool,
+    /// The size of the content, including the files of a directory.
+    pub total_bytes: u64,
+    /// Whether all content is on this node.
+    pub is_complete: bool,
+    /// The owner, if this is a replica of another node's blob.
+    pub replica_for: Option<NodeId>,
+    /// The blob's pin. A blob that is neither pinned nor a replica may be evicted.
+    pub pin: Option<BlobPin>,
+    /// The other nodes whose replicas passed their last check.
+    pub replicas: Vec<NodeId>,
+}
+
+/// The settings of a pinned blob.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BlobPin {
+    /// A label of at most 255 bytes.
+    pub name: String,
+    /// Number of other nodes that should store a replica, at most 16.
+    pub copies: u8,
+    /// Whether every registered node may read the blob.
+    pub is_public: bool,
+    /// The nodes that may read the blob.
+    pub allowed_nodes: Vec<NodeId>,
+    /// The accounts whose nodes may read the blob.
+    pub allowed_accounts: Vec<AccountId>,
+}
+
+/// The query of `GET /v1/blobs`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BlobQuery {
+    /// Also list the 1,000 most recently used blobs that are not pinned.
+    pub all: bool,
+}
+
+/// The pinned blobs and hosted replicas of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BlobList {
+    pub blobs: Vec<BlobRow>,
+    /// The used part of the quota, including blobs that are not listed.
+    pub used_bytes: u64,
+    pub quota_bytes: u64,
+}
+
+/// The blobs that a client is about to upload, or those of them that the node lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BlobRefs {
+    pub blobs: Vec<BlobRef>,
+}
+
+/// The body of `POST /v1/blobs/{hash}/fetch`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BlobFetch {
+    /// The node to ask if this node lacks the blob. By default, up to 64 nodes are asked.
+    pub from: Option<NodeId>,
+}

@@ -1,0 +1,59 @@
+//! The error type of all blob operations.
+
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_runtime::private_file::FileError;
+use mesh30k_types::blob::TreeError;
+
+/// The reason why a blob cannot be stored, read or fetched.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BlobError {
+    /// This node does not hold the blob for that owner.
+    #[error("this node does not have blob {0}; store it with `mesh30k blob put`")]
+    Missing(Hash),
+    /// No blob matches a hash that the user gave.
+    #[error("{0}")]
+    NotFound(String),
+    /// The quota, or the owner's share of it, is used up by blobs that cannot be evicted.
+    #[error(
+        "no room for {} MiB: the limit is {} MiB, and the stored blobs are pinned or in use; remove some with \
+         `mesh30k blob rm`, or raise blobs.quota_mib",
+        bytes.div_ceil(1 << 20),
+        limit_bytes >> 20
+    )]
+    Full { bytes: u64, limit_bytes: u64 },
+    /// Storing the blob would leave too little disk space for the ledger.
+    #[error("the node's disk is too full to store the blob (see node.disk_resume_mib); free up disk space")]
+    DiskFull,
+    /// Every holder was dropped. Verified ranges stay on disk, so another fetch resumes.
+    #[error("cannot fetch blob {}: {reasons}", hash.short())]
+    Unavailable { hash: Hash, reasons: String },
+    #[error("the ticket does not allow this node to read blob {0}")]
+    BadTicket(Hash),
+    #[error("blob {0} is in use by a task or a pinned directory; remove it when it is no longer used")]
+    InUse(Hash),
+    #[error(transparent)]
+    Tree(#[from] TreeError),
+    /// An argument is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("the blob store failed: {0}")]
+    Io(String),
+}
+
+impl From<io::Error> for BlobError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::DiskFull,
+            _ => Self::Io(error.to_string()),
+        }
+    }
+}
+
+impl From<FileError> for BlobError {
+    fn from(error: FileError) -> Self {
+        Self::Io(error.source().map_or_else(|| error.to_string(), |source| format!("{error}: {source}")))
+    }
+}

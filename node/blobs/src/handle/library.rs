@@ -1,0 +1,252 @@
+//! The user's view of the store: this node's own blobs, and the replicas that it hosts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_types::blob::BlobRef;
+
+use super::Blobs;
+use crate::blocking::on_pool;
+use crate::error::BlobError;
+use crate::replication::{Pin, PinSettings};
+use crate::store::{Lease, quota_bytes};
+use crate::wire::{Request, Response};
+
+/// Minimum length of an abbreviated hash, in hexadecimal digits.
+const PREFIX_DIGITS_MIN: usize = 4;
+/// Maximum number of nodes asked for a blob whose owner is unknown.
+const ASKED_MAX: usize = 64;
+/// Removal is retried, because the repair loop and other nodes' requests take short leases.
+const REMOVE_RETRIES: u32 = 10;
+const REMOVE_DELAY: Duration = Duration::from_millis(100);
+
+/// A description of a blob on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlobInfo {
+    pub blob: BlobRef,
+    pub is_directory: bool,
+    /// The size of the content, including the files of a directory.
+    pub total_bytes: u64,
+    /// Whether all content is on this node.
+    pub is_complete: bool,
+    /// The owner, if this is a replica of another node's blob.
+    pub replica_for: Option<NodeId>,
+    pub pin: Option<PinSettings>,
+    /// The nodes whose replicas passed their last check.
+    pub replicas: Vec<NodeId>,
+}
+
+impl Blobs {
+    /// Returns the used part of the quota and the whole quota, in bytes.
+    #[must_use]
+    pub fn usage(&self) -> (u64, u64) {
+        (self.store.used_bytes(), self.store.capacity.quota_bytes)
+    }
+
+    /// Lists the pins, the hosted replicas, and up to `unpinned_max` recently used other blobs of this node. Blocks.
+    #[must_use]
+    pub fn list(&self, unpinned_max: usize) -> Vec<BlobInfo> {
+        let (me, pins) = (self.store.me, &self.repair.pins);
+        let pinned = pins.all().into_iter().map(|pin| (me, pin.blob));
+        let hosted = self.repair.hosted.all().into_iter().map(|replica| (replica.owner, replica.blob));
+        // Describing a blob marks it as used. Going from old to new preserves their order.
+        let unpinned = self.store.own_newest(unpinned_max).into_iter().filter(|blob| pins.get(&blob.hash).is_none());
+        let unpinned = unpinned.rev().map(|blob| (me, blob));
+        pinned.chain(hosted).chain(unpinned).map(|(owner, blob)| self.describe(owner, blob)).collect()
+    }
+
+    /// Finds one of this node's blobs or hosted replicas by its hash, which may be abbreviated. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the text is not a hash, or matches no blob or several.
+    pub fn find(&self, prefix: &str) -> Result<BlobInfo, BlobError> {
+        self.resolve(prefix).map(|(owner, blob)| self.describe(owner, blob))
+    }
+
+    /// Like [`Self::find`], but returns a lease.
+    ///
+    /// # Errors
+    /// Also fails if the blob is incomplete or damaged.
+    pub fn open(&self, prefix: &str) -> Result<Lease, BlobError> {
+        let (owner, blob) = self.resolve(prefix)?;
+        self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))
+    }
+
+    /// Makes a file or directory available as one of this node's own blobs, fetching it if necessary.
+    ///
+    /// The sources are this node, the replicas of its pins, and nodes that share the blob. Without `from`, this node asks
+    /// up to 64 nodes.
+    ///
+    /// # Errors
+    /// Fails if no node shares the blob, or if the download fails.
+    pub async fn obtain(&self, prefix: &str, from: Option<NodeId>) -> Result<BlobInfo, BlobError> {
+        let (hash, local) = match (self.resolve(prefix), prefix.parse::<Hash>()) {
+            (Ok((owner, blob)), _) => (blob.hash, self.obtain_known(owner, blob).await),
+            (Err(_), Ok(hash)) => (hash, Err(not_shared(&hash, from))),
+            (Err(error), Err(_)) => return Err(error),
+        };
+        let leases = match local {
+            Ok(leases) => leases,
+            Err(error) => self.obtain_shared(hash, from, error).await?,
+        };
+        let blobs = self.clone();
+        on_pool(move || {
+            let store = &blobs.store;
+            let adopt = |lease: &Lease| if lease.owner() == store.me { Ok(lease.clone()) } else { store.adopt(lease) };
+            let own = leases.iter().map(adopt).collect::<Result<Vec<_>, _>>()?;
+            own.iter().for_each(|lease| store.hold_upload(lease));
+            Ok(blobs.describe(store.me, own.first().ok_or(BlobError::Missing(hash))?.blob()))
+        })
+        .await
+    }
+
+    /// Pins a file or directory, or replaces the settings of its pin. Replication continues in the background. Blocks.
+    ///
+    /// # Errors
+    /// Fails if content is missing, a setting exceeds its limit, or the disk fails.
+    pub fn pin(&self, prefix: &str, settings: PinSettings) -> Result<BlobInfo, BlobError> {
+        let (store, blob) = (&self.store, self.resolve(prefix)?.1);
+        let mut leases = store.get_all(store.me, [blob])?;
+        let files = leases.first().map(|root| store.files(root)).transpose()?.flatten();
+        let is_directory = files.is_some();
+        leases.extend(store.get_all(store.me, files.unwrap_or_default())?);
+        store.sync(&leases)?;
+        let sizes = || leases.iter().map(|lease| lease.blob().size);
+        let (total_bytes, quota_bytes) = (sizes().sum(), sizes().map(quota_bytes).sum());
+        let pin = Pin { blob, is_directory, total_bytes, quota_bytes, settings, replicas: Default::default() };
+        self.repair.pins.insert(pin, leases)?;
+        Ok(self.describe(store.me, blob))
+    }
+
+    /// Removes a blob's pin and its replicas. The blob stays until it is evicted.
+    ///
+    /// # Errors
+    /// Fails like [`Self::find`], and for a hosted replica.
+    pub async fn unpin(&self, prefix: &str) -> Result<BlobRef, BlobError> {
+        let (owner, blob) = self.resolve(prefix)?;
+        if owner != self.store.me {
+            return Err(BlobError::Invalid(format!(
+                "blob {} is a replica for node {owner}; to store fewer replicas, lower blobs.replica_mib",
+                blob.hash.short()
+            )));
+        }
+        let pins = Arc::clone(&self.repair.pins);
+        if let Some(pin) = on_pool(move || pins.remove(&blob.hash)).await? {
+            self.repair.release(blob, pin.replicas.hosts()).await;
+        }
+        Ok(blob)
+    }
+
+    /// Unpins and deletes a blob. For a directory, also deletes the files that nothing else uses.
+    ///
+    /// # Errors
+    /// Fails like [`Self::unpin`], and if the blob is in use. It is then unpinned but not deleted.
+    pub async fn remove(&self, prefix: &str) -> Result<BlobRef, BlobError> {
+        let (blob, mut attempts) = (self.unpin(prefix).await?, 0..REMOVE_RETRIES);
+        loop {
+            let store = Arc::clone(&self.store);
+            match on_pool(move || store.remove_all(store.me, &blob)).await {
+                Err(BlobError::InUse(_)) if attempts.next().is_some() => tokio::time::sleep(REMOVE_DELAY).await,
+                result => return result.map(|()| blob),
+            }
+        }
+    }
+
+    /// Returns the owner and the blob for a hash. Prefers this node's own copy to a hosted replica.
+    fn resolve(&self, prefix: &str) -> Result<(NodeId, BlobRef), BlobError> {
+        let shown: String = prefix.chars().take(80).collect();
+        let first = format!("{prefix:0<64}").parse::<Hash>().ok().filter(|_| prefix.len() >= PREFIX_DIGITS_MIN);
+        let first = first.ok_or_else(|| {
+            BlobError::Invalid(format!("`{shown}` is not a hash: give {PREFIX_DIGITS_MIN} to 64 hexadecimal digits"))
+        })?;
+        let hosted = self.repair.hosted.all().into_iter().map(|replica| (replica.owner, replica.blob));
+        let own = self.repair.pins.all().into_iter().map(|pin| pin.blob).chain(self.store.own_from(first, 2));
+        let (known, prefix) = (hosted.chain(own.map(|blob| (self.store.me, blob))), prefix.to_ascii_lowercase());
+        let matching = known.filter(|(_, blob)| blob.hash.to_string().starts_with(&prefix));
+        let mut found: BTreeMap<Hash, _> = matching.map(|(owner, blob)| (blob.hash, (owner, blob))).collect();
+        match (found.pop_first(), found.is_empty()) {
+            (Some((_, only)), true) => Ok(only),
+            (Some(_), false) => Err(BlobError::Invalid(format!("several blobs start with {shown}; give more digits"))),
+            (None, _) => Err(BlobError::NotFound(format!(
+                "this node has no blob {shown}; see `mesh30k blob list --all`, or fetch it from another node with \
+                 `mesh30k blob get` and all 64 digits"
+            ))),
+        }
+    }
+
+    fn describe(&self, owner: NodeId, blob: BlobRef) -> BlobInfo {
+        let pin = self.repair.pins.get(&blob.hash).filter(|_| owner == self.store.me);
+        let (is_directory, total_bytes) =
+            pin.as_ref().map(|pin| (pin.is_directory, pin.total_bytes)).unwrap_or_else(|| {
+                let files = self.store.peek(owner, &blob).and_then(|root| self.store.files(&root).ok()?);
+                (files.is_some(), files.iter().flatten().fold(blob.size, |sum, file| sum.saturating_add(file.size)))
+            });
+        let is_complete = self.store.missing_bytes(owner, &[blob]) == 0;
+        let replicas = pin.as_ref().map(|pin| pin.replicas.confirmed()).unwrap_or_default();
+        let (replica_for, pin) = ((owner != self.store.me).then_some(owner), pin.map(|pin| pin.settings));
+        BlobInfo { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas }
+    }
+
+    /// Leases a blob that this node holds, or restores it if it is pinned.
+    async fn obtain_known(&self, owner: NodeId, blob: BlobRef) -> Result<Vec<Lease>, BlobError> {
+        if let Some(pin) = self.repair.pins.get(&blob.hash) {
+            return self.repair.restore(&pin).await;
+        }
+        let store = Arc::clone(&self.store);
+        on_pool(move || {
+            let root = store.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))?;
+            store.get_all(owner, std::iter::once(blob).chain(store.files(&root)?.unwrap_or_default()))
+        })
+        .await
+    }
+
+    /// Asks other nodes for a ticket, and downloads with the first one that works. Fails with `error` if none gives one.
+    async fn obtain_shared(
+        &self,
+        hash: Hash,
+        from: Option<NodeId>,
+        mut error: BlobError,
+    ) -> Result<Vec<Lease>, BlobError> {
+        let request = Request::Find(hash);
+        let nodes = from.map_or_else(|| self.nearest_nodes(), |node| vec![node]);
+        let mut answers = stream::iter(nodes).map(|node| self.transfer.ask(node, &request)).buffer_unordered(ASKED_MAX);
+        while let Some(answer) = answers.next().await {
+            match (answer, from) {
+                (Ok(Response::Found { ticket, blob, holders }), _)
+                    if blob.hash == hash && self.check_ticket(&ticket, &blob).is_ok() =>
+                {
+                    match self.transfer.fetch_all(&ticket, blob, &holders, self.store.capacity.quota_bytes).await {
+                        Ok(leases) => return Ok(leases),
+                        Err(failure) => error = failure,
+                    }
+                }
+                (Err(reason), Some(node)) => {
+                    error = BlobError::Unavailable { hash, reasons: format!("node {node}: {reason}") }
+                }
+                _ => {}
+            }
+        }
+        Err(error)
+    }
+
+    /// Returns other online nodes, the connected ones first.
+    fn nearest_nodes(&self) -> Vec<NodeId> {
+        let roster = self.transfer.roster.load();
+        let mut nodes: Vec<_> = roster.nodes.values().filter(|node| node.record.id != self.store.me).collect();
+        nodes.sort_by_cached_key(|node| {
+            (!self.transfer.control.is_connected(&node.peer), node.record.service.is_away())
+        });
+        nodes.iter().take(ASKED_MAX).map(|node| node.record.id).collect()
+    }
+}
+
+fn not_shared(hash: &Hash, from: Option<NodeId>) -> BlobError {
+    let (hash, advice) = (hash.short(), "its owner can share it with `mesh30k blob pin HASH --public` or --allow");
+    BlobError::NotFound(match from {
+        Some(node) => format!("node {node} does not have blob {hash}, or does not share it with this node; {advice}"),
+        None => format!("no node that was asked shares blob {hash} with this node; name one with --from, or {advice}"),
+    })
+}

@@ -1,0 +1,215 @@
+//! The handle to the blob service. This file has the operations that tasks use, and the submodules have those of the
+//! HTTP API.
+
+mod library;
+mod streams;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_ledger::keys::SecretKey;
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_p2p::Control;
+use mesh30k_runtime::lanes;
+use mesh30k_runtime::roster::SharedRoster;
+use mesh30k_runtime::supervise::spawn_restarted;
+use mesh30k_runtime::telemetry::BlobMetrics;
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeError};
+use tokio_util::sync::CancellationToken;
+
+pub use self::library::BlobInfo;
+use crate::blocking::{in_place, on_pool};
+use crate::error::BlobError;
+use crate::replication::{HostedReplicas, Pins, Repair};
+use crate::server::Server;
+use crate::store::{Capacity, Lease, Store, TempFile, distinct_files};
+use crate::ticket::{Ticket, Tickets, file_only};
+use crate::transfer::Transfer;
+use crate::wire::Claim;
+
+/// The value of [`BlobParts::stall_timeout`] in a node.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The dependencies and settings of the blob service.
+pub struct BlobParts {
+    pub me: NodeId,
+    pub context: ChainContext,
+    /// Returns the node's current host key, which signs tickets.
+    pub key: Arc<dyn Fn() -> Arc<SecretKey> + Send + Sync>,
+    pub control: Control,
+    pub roster: SharedRoster,
+    pub dir: PathBuf,
+    /// The limit for all stored blobs, including replicas.
+    pub quota_bytes: u64,
+    /// The limit for other nodes' replicas. With 0, this node stores none.
+    pub replica_bytes: u64,
+    /// The disk space that blobs must leave free.
+    pub disk_reserve_bytes: u64,
+    /// Interval between checks of the pinned blobs and their replicas.
+    pub repair_interval: Duration,
+    /// A holder that delivers nothing for this long is dropped from a download.
+    pub stall_timeout: Duration,
+    pub metrics: BlobMetrics,
+    pub stop: CancellationToken,
+}
+
+/// A cheaply cloneable handle to the node's blobs.
+///
+/// An *owner* is a node on whose behalf this node holds a blob. Each owner sees only the blobs that it has supplied.
+#[derive(Clone)]
+pub struct Blobs {
+    store: Arc<Store>,
+    tickets: Arc<Tickets>,
+    transfer: Arc<Transfer>,
+    repair: Arc<Repair>,
+}
+
+impl Blobs {
+    /// Opens the store, and starts serving other nodes and repairing replicas.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read or the blob lane is already in use.
+    pub fn start(parts: BlobParts) -> Result<Self, BlobError> {
+        let BlobParts { me, context, key, control, roster, dir, repair_interval: interval, metrics, stop, .. } = parts;
+        let inbox = control.accept(lanes::BLOB).map_err(|error| BlobError::Io(error.to_string()))?;
+        let capacity = Capacity { quota_bytes: parts.quota_bytes, disk_reserve_bytes: parts.disk_reserve_bytes };
+        let store = in_place(|| Store::open(&dir, me, capacity, metrics));
+        let store = Arc::new(store.map_err(|error| BlobError::Io(format!("{}: {error}", dir.display())))?);
+        let tickets = Arc::new(Tickets::new(me, context, key, roster.clone()));
+        let transfer = Arc::new(Transfer::new(Arc::clone(&store), control, roster.clone(), parts.stall_timeout));
+        let pins = Arc::new(Pins::open(&dir, &store)?);
+        let hosted = HostedReplicas::open(&dir, parts.replica_bytes, interval, Arc::clone(&transfer), stop.clone())?;
+        let hosted = Arc::new(hosted);
+        let server =
+            Server::new(Arc::clone(&store), Arc::clone(&tickets), Arc::clone(&pins), Arc::clone(&hosted), roster);
+        spawn_restarted("blob-server", (Arc::new(server), inbox, stop.clone()), |(server, inbox, stop)| {
+            Box::pin(async { stop.run_until_cancelled(server.run(inbox)).await.unwrap_or_default() })
+        });
+        let repair =
+            Arc::new(Repair { transfer: Arc::clone(&transfer), tickets: Arc::clone(&tickets), pins, hosted, interval });
+        spawn_restarted("blob-repair", (Arc::clone(&repair), stop), |(repair, stop)| {
+            Box::pin(async { stop.run_until_cancelled(repair.run()).await.unwrap_or_default() })
+        });
+        Ok(Self { store, tickets, transfer, repair })
+    }
+
+    /// Leases a blob, if this node holds it for `owner`.
+    ///
+    /// The first lease after a start, or after the file has changed, hashes the file. That blocks the caller but no other
+    /// async task. A damaged blob is dropped.
+    #[must_use]
+    pub fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        self.store.get(owner, blob)
+    }
+
+    /// Stores `bytes` for `owner`. Blocks, but does not wait for the disk to sync.
+    ///
+    /// # Errors
+    /// Fails if the quota or the disk is full.
+    pub fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<Lease, BlobError> {
+        self.store.put(owner, bytes)
+    }
+
+    /// Like [`Self::put`], but hashes and moves a file that was written to a [`Self::temp_file`].
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or the quota or the disk is full.
+    pub fn import(&self, owner: NodeId, file: &Path) -> Result<Lease, BlobError> {
+        self.store.import(owner, file)
+    }
+
+    /// Makes a blob durable. Blocks. After a power loss, an unsynced blob may be missing but is never wrong.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    pub fn sync(&self, lease: &Lease) -> Result<(), BlobError> {
+        self.store.sync(std::slice::from_ref(lease))
+    }
+
+    /// Hashes a blob again, and drops it if it is damaged. Blocks.
+    ///
+    /// Also returns `false` if the blob was found damaged earlier in this lease, even if it has been fetched again since.
+    #[must_use]
+    pub fn verify(&self, lease: &Lease) -> bool {
+        self.store.verify(lease) && !lease.saw_damage()
+    }
+
+    /// Returns an unused path on the store's file system.
+    #[must_use]
+    pub fn temp_file(&self) -> TempFile {
+        self.store.temp_file()
+    }
+
+    /// Returns a directory, and the leases of its listing and its distinct files, in that order. Blocks.
+    ///
+    /// # Errors
+    /// Fails if `root` is not a directory, or if it or one of its files is missing.
+    pub fn tree(&self, owner: NodeId, root: &BlobRef) -> Result<(Tree, Vec<Lease>), BlobError> {
+        let lease = self.get(owner, root).ok_or(BlobError::Missing(root.hash))?;
+        let tree = self.store.listing(&lease)?;
+        let leases = self.store.get_all(owner, std::iter::once(*root).chain(distinct_files(&tree)))?;
+        Ok((tree, leases))
+    }
+
+    /// Returns how many bytes this node would have to fetch. The files of a directory count once its listing is present.
+    #[must_use]
+    pub fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
+        self.store.missing_bytes(owner, blobs)
+    }
+
+    /// Signs a ticket that lets `grantee` read up to 1,024 of this node's own blobs, from any node that holds them.
+    #[must_use]
+    pub fn ticket(&self, grantee: NodeId, files: &[BlobRef], directories: &[BlobRef], valid: Duration) -> Ticket {
+        let blobs: Vec<Hash> =
+            files.iter().map(|file| file_only(&file.hash)).chain(directories.iter().map(|tree| tree.hash)).collect();
+        self.tickets.sign(grantee, &blobs, valid)
+    }
+
+    /// Leases a blob for the ticket's owner, and downloads it first if necessary.
+    ///
+    /// The download uses `holders`, the owner, and the holders that the owner names. Concurrent calls for one blob share a
+    /// download, and a cancelled download resumes with the next call.
+    ///
+    /// # Errors
+    /// Fails if the ticket is not the owner's ticket for this node and blob, if there is no room, or if every holder has
+    /// failed.
+    pub async fn fetch(&self, ticket: &Ticket, blob: BlobRef, holders: &[NodeId]) -> Result<Lease, BlobError> {
+        self.check_ticket(ticket, &blob)?;
+        let holders = self.with_replicas(ticket, &blob, holders);
+        self.transfer.fetch(Claim { ticket: ticket.clone(), tree: None, blob }, &holders).await
+    }
+
+    /// Like [`Self::fetch`], but also fetches the files of a directory. The first lease is that of the listing.
+    ///
+    /// # Errors
+    /// Also fails if `root` is not a directory.
+    pub async fn fetch_tree(
+        &self,
+        ticket: &Ticket,
+        root: BlobRef,
+        holders: &[NodeId],
+    ) -> Result<(Tree, Vec<Lease>), BlobError> {
+        if root.size > TREE_BYTES_MAX as u64 {
+            return Err(TreeError::Malformed.into());
+        }
+        let (store, lease) = (Arc::clone(&self.store), self.fetch(ticket, root, holders).await?);
+        let (tree, lease) = on_pool(move || Ok((store.listing(&lease)?, lease))).await?;
+        let holders = self.with_replicas(ticket, &root, holders);
+        let leases = self.transfer.fetch_files(ticket, lease, distinct_files(&tree), &holders).await?;
+        Ok((tree, leases))
+    }
+
+    /// Without this check, a forged ticket would give access to another owner's blobs that are already on this node.
+    fn check_ticket(&self, ticket: &Ticket, blob: &BlobRef) -> Result<(), BlobError> {
+        let is_valid = ticket.names(self.store.me, &blob.hash) && self.tickets.is_authentic(ticket);
+        if is_valid { Ok(()) } else { Err(BlobError::BadTicket(blob.hash)) }
+    }
+
+    /// Adds the hosts of the replicas, if the blob is one of this node's own.
+    fn with_replicas(&self, ticket: &Ticket, blob: &BlobRef, holders: &[NodeId]) -> Vec<NodeId> {
+        let pin = self.repair.pins.get(&blob.hash).filter(|_| ticket.owner == self.store.me);
+        [holders, &pin.map(|pin| pin.replicas.hosts()).unwrap_or_default()].concat()
+    }
+}

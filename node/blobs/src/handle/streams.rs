@@ -1,0 +1,90 @@
+//! Streaming uploads and downloads between a local client and its node, in constant memory.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+use mesh30k_types::blob::BlobRef;
+
+use super::Blobs;
+use crate::blocking::on_pool;
+use crate::error::BlobError;
+use crate::store::{Lease, quota_bytes};
+
+/// Bytes read or written at a time.
+const CHUNK_BYTES: usize = 1 << 20;
+
+impl Blobs {
+    /// Returns those of `blobs` that a client must upload. Makes room for them, and protects the others like uploads.
+    ///
+    /// # Errors
+    /// Fails if there is no room for the missing blobs.
+    pub async fn prepare_upload(&self, mut blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, BlobError> {
+        let store = Arc::clone(&self.store);
+        on_pool(move || {
+            blobs.retain(|blob| store.get(store.me, blob).inspect(|lease| store.hold_upload(lease)).is_none());
+            let bytes = blobs.iter().fold(0_u64, |sum, blob| sum.saturating_add(quota_bytes(blob.size)));
+            store.make_room(bytes, bytes).map(|()| blobs)
+        })
+        .await
+    }
+
+    /// Stores a stream as one of this node's blobs. The blob is not evicted for an hour, or until it is first leased.
+    ///
+    /// # Errors
+    /// Fails if the stream does, or as soon as the quota or the disk is full.
+    pub async fn upload<E: Display>(
+        &self,
+        mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    ) -> Result<BlobRef, BlobError> {
+        let (temp, mut size) = (Arc::new(self.store.temp_file()), 0);
+        loop {
+            let mut chunk = Vec::new();
+            while chunk.len() < CHUNK_BYTES
+                && let Some(bytes) = body.next().await
+            {
+                chunk.extend_from_slice(
+                    &bytes.map_err(|error| BlobError::Invalid(format!("the upload failed: {error}")))?,
+                );
+            }
+            size += chunk.len() as u64;
+            let (store, temp) = (Arc::clone(&self.store), Arc::clone(&temp));
+            let write = move || {
+                File::options().append(true).create(true).open(temp.path())?.write_all(&chunk)?;
+                if chunk.len() >= CHUNK_BYTES {
+                    return store.make_room(size, 0).map(|()| None);
+                }
+                let lease = store.import(store.me, temp.path())?;
+                store.hold_upload(&lease);
+                Ok(Some(lease.blob()))
+            };
+            if let Some(blob) = on_pool(write).await? {
+                return Ok(blob);
+            }
+        }
+    }
+
+    /// Streams a blob's content. If the blob is damaged, it is dropped and the stream fails before its last chunk.
+    pub fn read(&self, lease: Lease) -> impl Stream<Item = Result<Bytes, BlobError>> + Send + use<> {
+        let start = Some((Arc::clone(&self.store), lease, None, blake3::Hasher::new()));
+        stream::try_unfold(start, |state| {
+            on_pool(move || {
+                let Some((store, lease, file, mut hasher)) = state else { return Ok(None) };
+                let file: File = file.map_or_else(|| File::open(lease.path()), Ok)?;
+                let mut chunk = Vec::with_capacity(lease.blob().size.min(CHUNK_BYTES as u64) as usize);
+                (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+                if hasher.update(&chunk).count() < lease.blob().size && !chunk.is_empty() {
+                    return Ok(Some((chunk.into(), Some((store, lease, Some(file), hasher)))));
+                }
+                if hasher.finalize() != lease.blob().hash.0 {
+                    store.verify(&lease);
+                    return Err(BlobError::Missing(lease.blob().hash));
+                }
+                Ok(Some((chunk.into(), None)))
+            })
+        })
+    }
+}

@@ -1,0 +1,43 @@
+//! Content-addressed storage and transfer of files and directories.
+//!
+//! Tasks name their modules, inputs and outputs by BLAKE3 hash. This crate stores that content on disk and moves it
+//! between nodes. [`Blobs`] is the handle for both.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `store` | plain files under a quota, with [`Lease`]s, LRU eviction and damage detection |
+//! | `ticket` | the signed capability that lets one node read another node's blobs |
+//! | `transfer` | verified, resumable downloads from several holders, with delay-based congestion control |
+//! | `replication` | pins, and replicas on other nodes |
+//! | `server` | answers other nodes' requests |
+//!
+//! # Invariants
+//!
+//! - **Every blob is stored for an owner**, the node that supplied its bytes. Owners share nothing, so no node can use
+//!   or detect another owner's blob by guessing its hash.
+//! - **A hash grants nothing.** Every read needs a [`Ticket`] from the owner. A node gives the same answer to a request
+//!   without a valid ticket as to a request for a blob that it does not have.
+//! - **Only verified bytes are written or sent.** Each 16 KiB block is checked against the hash with a Merkle proof.
+//! - **A leased blob is never evicted.**
+//!
+//! `docs/adr/0066-blobs.md` explains these decisions.
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
+
+mod blocking;
+mod error;
+mod handle;
+mod replication;
+mod server;
+mod store;
+mod ticket;
+mod transfer;
+mod wire;
+
+pub use error::BlobError;
+pub use handle::{BlobInfo, BlobParts, Blobs, STALL_TIMEOUT};
+pub use replication::PinSettings;
+pub use store::{Lease, TempFile};
+pub use ticket::Ticket;
+
+#[cfg(test)]
+mod tests;

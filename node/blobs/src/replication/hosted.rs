@@ -1,0 +1,189 @@
+//! The replicas that this node stores for other owners.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_runtime::{clock, private_file, supervise};
+use mesh30k_types::blob::BlobRef;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::blocking::{locked, on_pool};
+use crate::error::BlobError;
+use crate::store::Lease;
+use crate::ticket::Ticket;
+use crate::transfer::Transfer;
+use crate::wire::{ReplicaOrder, Response};
+
+/// A replica whose owner has not asked about it for this long becomes evictable.
+pub(super) const REPLICA_LIFETIME: Duration = Duration::from_secs(30 * 86_400);
+/// A renewal is written to disk only if it extends the replica by this much.
+const RENEWAL_MS_MIN: u64 = 86_400_000;
+const REPLICAS_MAX: usize = 1_024;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Replica {
+    pub(crate) owner: NodeId,
+    pub(crate) blob: BlobRef,
+    /// The owner's ticket for all nodes, if the blob is public.
+    pub(crate) public: Option<Ticket>,
+    quota_bytes: u64,
+    expires_ms: u64,
+}
+
+struct Entry {
+    replica: Replica,
+    leases: Vec<Lease>,
+    /// The answer to the owner: the result of the last refresh, or `Fetching` before the first one has ended.
+    status: Response,
+    /// The monotonic time at which the next refresh may start.
+    next_refresh_ms: u64,
+    /// Cancels the running refresh when the entry is removed.
+    refresh: Option<DropGuard>,
+}
+
+impl Entry {
+    const fn new(replica: Replica, leases: Vec<Lease>) -> Self {
+        Self { replica, leases, status: Response::Fetching, next_refresh_ms: 0, refresh: None }
+    }
+}
+
+/// The persistent table of hosted replicas.
+pub(crate) struct HostedReplicas {
+    path: PathBuf,
+    limit_bytes: u64,
+    refresh_interval: Duration,
+    transfer: Arc<Transfer>,
+    stop: CancellationToken,
+    table: Mutex<BTreeMap<(NodeId, BlobRef), Entry>>,
+    saving: Mutex<()>,
+}
+
+impl HostedReplicas {
+    /// Loads the replicas that fit into `limit_bytes`, which the operator may have lowered.
+    pub(crate) fn open(
+        dir: &Path,
+        limit_bytes: u64,
+        refresh_interval: Duration,
+        transfer: Arc<Transfer>,
+        stop: CancellationToken,
+    ) -> Result<Self, BlobError> {
+        let (path, mut table, mut room_bytes) = (dir.join("replicas.json"), BTreeMap::new(), limit_bytes);
+        for replica in private_file::load::<Vec<Replica>>(&path)? {
+            if let Some(rest) = room_bytes.checked_sub(replica.quota_bytes) {
+                room_bytes = rest;
+                let leases = transfer.store.peek_all(replica.owner, &replica.blob);
+                table.insert((replica.owner, replica.blob), Entry::new(replica, leases));
+            }
+        }
+        Ok(Self {
+            path,
+            limit_bytes,
+            refresh_interval,
+            transfer,
+            stop,
+            table: Mutex::new(table),
+            saving: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn all(&self) -> Vec<Replica> {
+        locked(&self.table).values().map(|entry| entry.replica.clone()).collect()
+    }
+
+    /// Returns the replicas with this hash. Different owners may have the same blob.
+    pub(crate) fn with_hash(&self, hash: &Hash) -> Vec<Replica> {
+        let table = locked(&self.table);
+        let is_stored = |entry: &&Entry| entry.leases.first().is_some_and(Lease::is_complete);
+        table
+            .values()
+            .filter(|entry| entry.replica.blob.hash == *hash)
+            .filter(is_stored)
+            .map(|entry| entry.replica.clone())
+            .collect()
+    }
+
+    /// Accepts or renews a replica for the owner of the order's ticket, and returns its status. Blocks.
+    pub(crate) fn replicate(self: &Arc<Self>, order: ReplicaOrder) -> Result<Response, BlobError> {
+        let ReplicaOrder { ticket, blob, quota_bytes, public } = order;
+        let (key, now_ms) = ((ticket.owner, blob), clock::monotonic().0);
+        let expires_ms = clock::wall_ms() + REPLICA_LIFETIME.as_millis() as u64;
+        let mut table = locked(&self.table);
+        if !table.contains_key(&key) {
+            // An owner that never supplied its blob must not keep the space.
+            table.retain(|_, entry| entry.status != Response::Denied);
+            let used_bytes: u64 = table.values().map(|entry| entry.replica.quota_bytes).sum();
+            if table.len() >= REPLICAS_MAX || !(1..=self.limit_bytes - used_bytes).contains(&quota_bytes) {
+                return Ok(Response::Denied);
+            }
+        }
+        let new = Replica { owner: ticket.owner, blob, public: None, quota_bytes, expires_ms: 0 };
+        let entry = table.entry(key).or_insert_with(|| Entry::new(new, Vec::new()));
+        let status = entry.status.clone();
+        let is_changed = expires_ms >= entry.replica.expires_ms + RENEWAL_MS_MIN
+            || public.is_some() != entry.replica.public.is_some();
+        entry.replica.public = public;
+        if is_changed {
+            entry.replica.expires_ms = expires_ms;
+        }
+        if status == Response::Denied {
+            table.remove(&key);
+        } else if now_ms >= entry.next_refresh_ms {
+            let cancel = self.stop.child_token();
+            (entry.next_refresh_ms, entry.refresh) = (u64::MAX, Some(cancel.clone().drop_guard()));
+            let refresh = Arc::clone(self).refresh(ticket, blob, entry.replica.quota_bytes);
+            supervise::spawn("blob-replica", cancel.run_until_cancelled_owned(refresh));
+        }
+        drop(table);
+        if is_changed || status == Response::Denied {
+            self.save()?;
+        }
+        Ok(status)
+    }
+
+    /// Deletes a replica at its owner's request. Blocks.
+    pub(crate) fn release(&self, owner: NodeId, blob: &BlobRef) -> Result<(), BlobError> {
+        if locked(&self.table).remove(&(owner, *blob)).is_none() {
+            return Ok(());
+        }
+        // If a task is using the blob, it is evicted later instead.
+        let _ = self.transfer.store.remove_all(owner, blob);
+        self.save()
+    }
+
+    /// Forgets the replicas of owners that have disappeared. Blocks.
+    pub(super) fn expire(&self) -> Result<(), BlobError> {
+        let now_ms = clock::wall_ms();
+        let expired = locked(&self.table).extract_if(.., |_, entry| entry.replica.expires_ms < now_ms).count();
+        if expired > 0 { self.save() } else { Ok(()) }
+    }
+
+    /// Fetches what is missing or damaged.
+    async fn refresh(self: Arc<Self>, ticket: Ticket, blob: BlobRef, limit_bytes: u64) {
+        let key = (ticket.owner, blob);
+        let mut result = self.transfer.fetch_all(&ticket, blob, &[], limit_bytes).await;
+        let is_new = locked(&self.table).get(&key).is_some_and(|entry| entry.status == Response::Fetching);
+        if is_new && let Ok(leases) = result {
+            let store = Arc::clone(&self.transfer.store);
+            result = on_pool(move || store.sync(&leases).map(|()| leases)).await;
+        }
+        let mut table = locked(&self.table);
+        let Some(entry) = table.get_mut(&key) else { return };
+        entry.next_refresh_ms = clock::monotonic().0 + self.refresh_interval.as_millis() as u64 / 2;
+        match result {
+            Ok(leases) => (entry.status, entry.leases) = (Response::Stored, leases),
+            Err(error) => {
+                tracing::info!(owner = %ticket.owner, %error, "cannot store a replica");
+                entry.status = Response::Denied;
+            }
+        }
+    }
+
+    fn save(&self) -> Result<(), BlobError> {
+        let _turn = locked(&self.saving);
+        Ok(private_file::save(&self.path, &self.all())?)
+    }
+}

@@ -1,0 +1,128 @@
+//! The persistent table of this node's pinned blobs.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use mesh30k_ledger::types::{AccountId, Hash, NodeId};
+use mesh30k_runtime::private_file;
+use mesh30k_types::blob::BlobRef;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use super::replica_set::ReplicaSet;
+use crate::blocking::locked;
+use crate::error::BlobError;
+use crate::store::{Lease, Store};
+
+/// The file in the store's directory that lists the pins and the hosts of their replicas. A node that has only this
+/// file fetches its replicated blobs again.
+const PINS_FILE: &str = "pins.json";
+/// Maximum number of replicas of one blob.
+const COPIES_MAX: u8 = 16;
+const PINS_MAX: usize = 1_024;
+const NAME_BYTES_MAX: usize = 255;
+const READERS_MAX: usize = 64;
+
+/// What the owner wants for a pinned blob.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinSettings {
+    /// A label for listings.
+    pub name: String,
+    /// Number of other nodes that should store a replica.
+    pub copies: u8,
+    /// Whether every registered node may read the blob.
+    pub is_public: bool,
+    pub allowed_nodes: Vec<NodeId>,
+    /// The accounts whose nodes may read the blob.
+    pub allowed_accounts: Vec<AccountId>,
+}
+
+impl PinSettings {
+    fn check(&self) -> Result<(), BlobError> {
+        let limits = [
+            ("copies", usize::from(self.copies), usize::from(COPIES_MAX)),
+            ("bytes in the name", self.name.len(), NAME_BYTES_MAX),
+            ("allowed nodes and accounts", self.allowed_nodes.len() + self.allowed_accounts.len(), READERS_MAX),
+        ];
+        match limits.iter().find(|(_, value, limit)| value > limit) {
+            Some((what, value, limit)) => {
+                Err(BlobError::Invalid(format!("{value} {what} exceed the limit of {limit}")))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pin {
+    pub(crate) blob: BlobRef,
+    pub(crate) is_directory: bool,
+    /// The size of the content, including the files of a directory.
+    pub(crate) total_bytes: u64,
+    /// The quota that a replica needs.
+    pub(crate) quota_bytes: u64,
+    pub(crate) settings: PinSettings,
+    pub(crate) replicas: ReplicaSet,
+}
+
+/// The pins, each with the leases that prevent eviction.
+pub(crate) struct Pins {
+    path: PathBuf,
+    table: Mutex<BTreeMap<Hash, (Pin, Vec<Lease>)>>,
+    /// Orders writes of the file, so that readers of the table do not wait for the disk.
+    saving: Mutex<()>,
+    /// Wakes the repair loop.
+    pub(super) changed: Notify,
+}
+
+impl Pins {
+    pub(crate) fn open(dir: &Path, store: &Store) -> Result<Self, BlobError> {
+        let path = dir.join(PINS_FILE);
+        let lease = |pin: Pin| (pin.blob.hash, (pin.clone(), store.peek_all(store.me, &pin.blob)));
+        let table = private_file::load::<Vec<Pin>>(&path)?.into_iter().map(lease).collect();
+        Ok(Self { path, table: Mutex::new(table), saving: Mutex::default(), changed: Notify::new() })
+    }
+
+    pub(crate) fn get(&self, hash: &Hash) -> Option<Pin> {
+        locked(&self.table).get(hash).map(|(pin, _)| pin.clone())
+    }
+
+    pub(crate) fn all(&self) -> Vec<Pin> {
+        locked(&self.table).values().map(|(pin, _)| pin.clone()).collect()
+    }
+
+    /// Adds a pin, or replaces one but keeps its replicas. Blocks.
+    pub(crate) fn insert(&self, mut pin: Pin, leases: Vec<Lease>) -> Result<(), BlobError> {
+        pin.settings.check()?;
+        let mut table = locked(&self.table);
+        if let Some((old, _)) = table.get(&pin.blob.hash) {
+            pin.replicas = old.replicas.clone();
+        } else if table.len() >= PINS_MAX {
+            return Err(BlobError::Invalid(format!(
+                "this node has reached its limit of {PINS_MAX} pins; remove some, or pin one directory instead of its files"
+            )));
+        }
+        table.insert(pin.blob.hash, (pin, leases));
+        drop(table);
+        self.changed.notify_one();
+        self.save()
+    }
+
+    /// Removes a pin. Blocks.
+    pub(crate) fn remove(&self, hash: &Hash) -> Result<Option<Pin>, BlobError> {
+        let Some((pin, _)) = locked(&self.table).remove(hash) else { return Ok(None) };
+        self.save().map(|()| Some(pin))
+    }
+
+    /// Changes a pin in memory. Returns `false` if it has been removed.
+    pub(super) fn update(&self, hash: &Hash, change: impl FnOnce(&mut Pin, &mut Vec<Lease>)) -> bool {
+        locked(&self.table).get_mut(hash).map(|(pin, leases)| change(pin, leases)).is_some()
+    }
+
+    /// Writes the table to disk. Blocks.
+    pub(super) fn save(&self) -> Result<(), BlobError> {
+        let _turn = locked(&self.saving);
+        Ok(private_file::save(&self.path, &self.all())?)
+    }
+}

@@ -1,0 +1,167 @@
+//! The repair loop: keeps each pinned blob intact on this node and on as many other nodes as its pin requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_runtime::clock;
+use mesh30k_types::blob::BlobRef;
+
+use super::hosted::{HostedReplicas, REPLICA_LIFETIME};
+use super::pins::{Pin, Pins};
+use super::replica_set::{Check, ReplicaSet};
+use crate::blocking::on_pool;
+use crate::error::BlobError;
+use crate::store::{BLOCK_BYTES, Lease, Verified};
+use crate::ticket::{ANY_NODE, Tickets};
+use crate::transfer::Transfer;
+use crate::wire::{Claim, ReplicaOrder, Request, Response};
+
+/// Interval between checks of a host that is still fetching, and thus the delay until its replica is listed.
+const FETCHING_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of nodes asked to store a blob in one round. Each round picks them at random.
+const CANDIDATES_MAX: usize = 32;
+/// Number of pins checked concurrently.
+const PINS_AT_ONCE: usize = 8;
+/// A host gets ten minutes to fetch a replica, plus the transfer time at 100 kB/s.
+const FETCH_MS_MIN: u64 = 600_000;
+const FETCH_BYTES_PER_MS: u64 = 100;
+
+pub(crate) struct Repair {
+    pub(crate) transfer: Arc<Transfer>,
+    pub(crate) tickets: Arc<Tickets>,
+    pub(crate) pins: Arc<Pins>,
+    pub(crate) hosted: Arc<HostedReplicas>,
+    pub(crate) interval: Duration,
+}
+
+impl Repair {
+    /// Checks all pins once per interval. In between, checks only those that are new or are being replicated.
+    pub(crate) async fn run(&self) {
+        let (mut checked, mut next_round) = (Vec::new(), tokio::time::Instant::now());
+        loop {
+            let is_round = tokio::time::Instant::now() >= next_round;
+            let is_due = |pin: &Pin| is_round || pin.replicas.is_fetching() || !checked.contains(pin);
+            let (due, mut others): (Vec<Pin>, Vec<Pin>) = self.pins.all().into_iter().partition(is_due);
+            let results = stream::iter(due).map(|pin| self.check_pin(pin)).buffer_unordered(PINS_AT_ONCE);
+            others.extend(results.collect::<Vec<_>>().await);
+            checked = others;
+            let missing = |pin: &Pin| usize::from(pin.settings.copies).saturating_sub(pin.replicas.confirmed().len());
+            self.transfer.store.metrics.missing_replicas.set(checked.iter().map(missing).sum::<usize>() as i64);
+            if is_round {
+                let (store, hosted) = (Arc::clone(&self.transfer.store), Arc::clone(&self.hosted));
+                warn_on_error(on_pool(move || store.trim().and(hosted.expire())).await);
+                next_round = tokio::time::Instant::now() + self.interval;
+            }
+            let is_fetching = checked.iter().any(|pin| pin.replicas.is_fetching());
+            tokio::select! {
+                () = tokio::time::sleep_until(next_round) => {}
+                () = tokio::time::sleep(FETCHING_INTERVAL), if is_fetching => {}
+                () = self.pins.changed.notified() => {}
+            }
+        }
+    }
+
+    /// Verifies this node's copy of a pinned blob, and fetches what is missing from the replicas.
+    pub(crate) async fn restore(&self, pin: &Pin) -> Result<Vec<Lease>, BlobError> {
+        let ticket = self.tickets.sign(self.transfer.store.me, &[pin.blob.hash], REPLICA_LIFETIME);
+        let leases = self.transfer.fetch_all(&ticket, pin.blob, &pin.replicas.hosts(), u64::MAX).await?;
+        self.pins.update(&pin.blob.hash, |_, held| held.clone_from(&leases));
+        Ok(leases)
+    }
+
+    /// Asks hosts to delete their replicas. A host that is unreachable keeps its replica until it expires.
+    pub(crate) async fn release(&self, blob: BlobRef, hosts: Vec<NodeId>) {
+        let request = Request::Release(blob);
+        join_all(hosts.into_iter().map(|host| self.transfer.ask(host, &request))).await;
+    }
+
+    /// Checks one pin, and returns it with its new replicas.
+    async fn check_pin(&self, pin: Pin) -> Pin {
+        let restored = self.restore(&pin).await.inspect_err(|error| {
+            tracing::warn!(blob = %pin.blob.hash, %error, "a pinned blob is missing or damaged");
+        });
+        // Hold no leases while waiting for other nodes, so that the user can remove the blob.
+        let blobs: Option<Vec<BlobRef>> = restored.ok().map(|leases| leases.iter().map(Lease::blob).collect());
+        let mut replicas = pin.replicas.clone();
+        let sample = blobs.as_ref().and_then(|blobs| blobs.get(random() as usize % blobs.len().max(1)).copied());
+        self.check_hosts(&pin, &mut replicas, pin.replicas.hosts(), sample).await;
+        // Without its own copy, this node has nothing to give to new hosts and needs all the old ones.
+        let mut surplus = Vec::new();
+        if blobs.is_some() {
+            let mut candidates = self.candidates(&pin).into_iter();
+            while replicas.vacancies(pin.settings.copies) > 0 && candidates.len() > 0 {
+                let batch = candidates.by_ref().take(replicas.vacancies(pin.settings.copies)).collect();
+                self.check_hosts(&pin, &mut replicas, batch, sample).await;
+            }
+            surplus = replicas.trim(pin.settings.copies);
+        }
+        if !self.pins.update(&pin.blob.hash, |pin, _| pin.replicas = replicas.clone()) {
+            surplus.extend(replicas.hosts());
+        } else if replicas != pin.replicas {
+            let pins = Arc::clone(&self.pins);
+            warn_on_error(on_pool(move || pins.save()).await);
+        }
+        self.release(pin.blob, surplus).await;
+        Pin { replicas, ..pin }
+    }
+
+    async fn check_hosts(&self, pin: &Pin, replicas: &mut ReplicaSet, hosts: Vec<NodeId>, sample: Option<BlobRef>) {
+        let checks = join_all(hosts.iter().map(|host| self.check_host(pin, *host, sample.unwrap_or(pin.blob)))).await;
+        let fetch_ms = FETCH_MS_MIN + pin.total_bytes / FETCH_BYTES_PER_MS;
+        for (host, check) in hosts.into_iter().zip(checks) {
+            replicas.record(clock::wall_ms(), host, check, fetch_ms);
+        }
+    }
+
+    /// Asks a node to store a replica. If it claims to have one, reads a random block of `sample` from it.
+    async fn check_host(&self, pin: &Pin, host: NodeId, sample: BlobRef) -> Check {
+        let sign = |grantee| self.tickets.sign(grantee, &[pin.blob.hash], REPLICA_LIFETIME);
+        let public = pin.settings.is_public.then(|| sign(ANY_NODE));
+        let order = ReplicaOrder { ticket: sign(host), blob: pin.blob, quota_bytes: pin.quota_bytes, public };
+        match self.transfer.ask(host, &Request::Replicate(Box::new(order))).await {
+            Ok(Response::Stored) if sample.size == 0 => return Check::Stored,
+            Ok(Response::Stored) => {}
+            Ok(Response::Fetching) => return Check::Fetching,
+            Ok(_) => return Check::Declined,
+            Err(_) => return Check::Failed,
+        }
+        let start = random() % sample.size / BLOCK_BYTES * BLOCK_BYTES;
+        let (end, tree) = (sample.size.min(start + BLOCK_BYTES), (sample != pin.blob).then_some(pin.blob));
+        let claim = Claim { ticket: sign(self.transfer.store.me), tree, blob: sample };
+        match self.transfer.ask(host, &Request::Read { claim, start, end }).await {
+            Ok(Response::Data { encoded, .. }) if Verified::decode(sample, start..end, &encoded).is_some() => {
+                Check::Stored
+            }
+            _ => Check::Failed,
+        }
+    }
+
+    /// Returns online nodes that do not host the blob, in random order.
+    fn candidates(&self, pin: &Pin) -> Vec<NodeId> {
+        if pin.settings.copies == 0 {
+            return Vec::new();
+        }
+        let (roster, hosts, salt) = (self.transfer.roster.load(), pin.replicas.hosts(), random());
+        let online = roster.nodes.values().filter(|node| !node.record.service.is_away()).map(|node| node.record.id);
+        let mut nodes: Vec<_> =
+            online.filter(|node| *node != self.transfer.store.me && !hosts.contains(node)).collect();
+        nodes.sort_by_cached_key(|node| Hash::of(&encode(&(salt, node))));
+        nodes.truncate(CANDIDATES_MAX);
+        nodes
+    }
+}
+
+/// Returns a number that hosts cannot predict.
+fn random() -> u64 {
+    getrandom::u64().unwrap_or_else(|_| clock::monotonic_us())
+}
+
+fn warn_on_error(result: Result<(), BlobError>) {
+    if let Err(error) = result {
+        tracing::warn!(%error, "blob maintenance failed");
+    }
+}

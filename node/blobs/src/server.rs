@@ -1,0 +1,187 @@
+//! The serving side of the blob lane, including all access checks.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hashlink::LruCache;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_runtime::roster::SharedRoster;
+use mesh30k_runtime::{access, clock, lanes, supervise};
+use mesh30k_types::blob::BlobRef;
+use tokio::sync::Semaphore;
+
+use crate::blocking::{locked, on_pool};
+use crate::replication::{HostedReplicas, Pins};
+use crate::store::{BLOCK_BYTES, Lease, Store};
+use crate::ticket::{Ticket, Tickets};
+use crate::transfer::HOLDERS_MAX;
+use crate::wire::{Claim, READ_BYTES_MAX, ReplicaOrder, Request, Response};
+
+/// Maximum number of threads that answer requests.
+const READERS_MAX: usize = 4;
+/// Validity of the ticket for a shared blob.
+const SHARED_TICKET_LIFETIME: Duration = Duration::from_secs(86_400);
+/// Number of blobs whose downloaders are remembered, and the number of downloaders per blob.
+const TRACKED_BLOBS_MAX: usize = 256;
+const DOWNLOADERS_MAX: usize = 64;
+/// Limits of the cache of decoded directories: their number, and the total number of files.
+const CACHED_TREES_MAX: usize = 64;
+const CACHED_FILES_MAX: usize = 250_000;
+
+/// The sorted files of recently read directories, by owner and hash.
+type TreeCache = LruCache<(NodeId, Hash), Arc<[BlobRef]>>;
+
+pub(crate) struct Server {
+    store: Arc<Store>,
+    tickets: Arc<Tickets>,
+    pins: Arc<Pins>,
+    hosted: Arc<HostedReplicas>,
+    roster: SharedRoster,
+    readers: Semaphore,
+    /// The nodes that have fetched each of this node's blobs, in the order in which they started.
+    downloaders: Mutex<LruCache<Hash, Vec<NodeId>>>,
+    trees: Mutex<TreeCache>,
+}
+
+impl Server {
+    pub(crate) fn new(
+        store: Arc<Store>,
+        tickets: Arc<Tickets>,
+        pins: Arc<Pins>,
+        hosted: Arc<HostedReplicas>,
+        roster: SharedRoster,
+    ) -> Self {
+        let downloaders = Mutex::new(LruCache::new(TRACKED_BLOBS_MAX));
+        let trees = Mutex::new(LruCache::new(CACHED_TREES_MAX));
+        Self { store, tickets, pins, hosted, roster, readers: Semaphore::new(READERS_MAX), downloaders, trees }
+    }
+
+    /// Answers requests until the network stops.
+    pub(crate) async fn run(self: &Arc<Self>, inbox: &mut Inbox) {
+        while let Some(inbound) = inbox.recv().await {
+            self.admit(inbound);
+        }
+    }
+
+    fn admit(self: &Arc<Self>, mut inbound: Inbound) {
+        let request = decode::<Request>(&inbound.body, lanes::BLOB.max_request_bytes());
+        let (Ok(request), Some(reply)) = (request, inbound.reply.take()) else { return inbound.blame() };
+        let Some(sender) = self.roster.load().node_of(&inbound.peer) else { return };
+        let is_read = matches!(request, Request::Read { .. } | Request::Locate(_));
+        let permit = match inbound.admit(if is_read { &access::BLOB_READ.quota } else { &access::BLOB_MANAGE.quota }) {
+            Ok(permit) => permit,
+            Err(error) => return reply.refuse(&error.to_string()),
+        };
+        let server = Arc::clone(self);
+        supervise::spawn("blob-request", async move {
+            let (_turn, worker) = (server.readers.acquire().await, Arc::clone(&server));
+            let response = on_pool(move || Ok(encode(&worker.answer(sender, request)))).await;
+            drop(permit);
+            if let Ok(response) = response {
+                reply.send(response.into());
+            }
+        });
+    }
+
+    fn answer(&self, sender: NodeId, request: Request) -> Response {
+        let response = match request {
+            Request::Read { claim, start, end } => self.read(sender, &claim, start..end),
+            Request::Locate(claim) => self.locate(sender, &claim),
+            Request::Find(hash) => self.find(sender, &hash),
+            Request::Replicate(order) => self.replicate(sender, *order),
+            Request::Release(blob) => self.hosted.release(sender, &blob).ok().map(|()| Response::Released),
+        };
+        response.unwrap_or_else(|| {
+            self.store.metrics.count_drop("denied");
+            Response::Denied
+        })
+    }
+
+    /// Leases the claimed blob if the ticket lets `sender` read it. Checks the ticket first, so that the response time
+    /// does not reveal whether the blob exists.
+    fn authorise(&self, sender: NodeId, Claim { ticket, tree, blob }: &Claim) -> Option<Lease> {
+        let is_allowed = ticket.names(sender, &tree.unwrap_or(*blob).hash)
+            && tree.is_none_or(|tree| ticket.blobs.contains(&tree.hash))
+            && !ticket.is_expired(clock::wall_ms())
+            && self.tickets.is_authentic(ticket)
+            && tree.is_none_or(|tree| self.files(ticket.owner, &tree).is_some_and(|it| it.binary_search(blob).is_ok()));
+        is_allowed.then(|| self.store.peek(ticket.owner, blob)).flatten()
+    }
+
+    fn files(&self, owner: NodeId, tree: &BlobRef) -> Option<Arc<[BlobRef]>> {
+        if let Some(files) = locked(&self.trees).get(&(owner, tree.hash)) {
+            return Some(Arc::clone(files));
+        }
+        let files: Arc<[BlobRef]> =
+            self.store.files(&self.store.peek(owner, tree)?).ok()?.into_iter().flatten().collect();
+        let mut trees = locked(&self.trees);
+        trees.insert((owner, tree.hash), Arc::clone(&files));
+        while trees.len() > 1 && trees.iter().map(|(_, files)| files.len()).sum::<usize>() > CACHED_FILES_MAX {
+            trees.remove_lru();
+        }
+        Some(files)
+    }
+
+    fn read(&self, sender: NodeId, claim: &Claim, range: Range<u64>) -> Option<Response> {
+        let size = claim.blob.size;
+        let bytes = range.end.checked_sub(range.start).filter(|bytes| (1..=READ_BYTES_MAX).contains(bytes))?;
+        let is_aligned = |offset: u64| offset == size || (offset < size && offset.is_multiple_of(BLOCK_BYTES));
+        let lease = self.authorise(sender, claim).filter(|_| is_aligned(range.start) && is_aligned(range.end))?;
+        // Take the download first. It ends only after the blob has become complete.
+        let partial = lease.partial();
+        let (available, encoded) = if lease.is_complete() {
+            (size, self.store.encode(&lease, &range).ok()?)
+        } else {
+            let partial = partial?;
+            let available = partial.available();
+            let Some(encoded) = partial.encode(&range) else { return Some(Response::Pending { available }) };
+            (available, encoded)
+        };
+        self.store.metrics.sent_bytes.inc_by(bytes);
+        Some(Response::Data { available, encoded })
+    }
+
+    /// Names the latest nodes that started this download before `sender`, and the replicas. A node is never sent to a
+    /// later one, so downloads cannot wait for each other in a cycle.
+    fn locate(&self, sender: NodeId, claim: &Claim) -> Option<Response> {
+        self.authorise(sender, claim).filter(|lease| lease.owner() == self.store.me)?;
+        let mut downloaders = locked(&self.downloaders);
+        let mut nodes = downloaders.remove(&claim.blob.hash).unwrap_or_default();
+        if !nodes.contains(&sender) {
+            nodes.drain(..nodes.len().saturating_sub(DOWNLOADERS_MAX - 1));
+            nodes.push(sender);
+        }
+        let earlier = nodes.iter().rev().skip_while(|node| **node != sender).skip(1).take(HOLDERS_MAX / 2).copied();
+        let replicas = self.pins.get(&claim.tree.unwrap_or(claim.blob).hash).map(|pin| pin.replicas.confirmed());
+        let holders = earlier.chain(replicas.unwrap_or_default()).collect();
+        downloaders.insert(claim.blob.hash, nodes);
+        Some(Response::Holders(holders))
+    }
+
+    /// Gives out a ticket for a blob that this node shares with `sender`, or for a public blob that it hosts.
+    fn find(&self, sender: NodeId, hash: &Hash) -> Option<Response> {
+        let account = self.roster.load().nodes.get(&sender)?.record.account;
+        if let Some(pin) = self.pins.get(hash)
+            && let settings = &pin.settings
+            && (settings.is_public
+                || settings.allowed_nodes.contains(&sender)
+                || settings.allowed_accounts.contains(&account))
+        {
+            let ticket = self.tickets.sign(sender, &[*hash], SHARED_TICKET_LIFETIME);
+            return Some(Response::Found { ticket, blob: pin.blob, holders: pin.replicas.confirmed() });
+        }
+        let (ticket, blob) = self.hosted.with_hash(hash).into_iter().find_map(|it| Some((it.public?, it.blob)))?;
+        Some(Response::Found { ticket, blob, holders: vec![self.store.me] })
+    }
+
+    fn replicate(&self, sender: NodeId, order: ReplicaOrder) -> Option<Response> {
+        let is_senders = |ticket: &Ticket| ticket.owner == sender && ticket.blobs == [order.blob.hash];
+        if !is_senders(&order.ticket) || !order.public.iter().all(is_senders) {
+            return None;
+        }
+        self.hosted.replicate(order).ok()
+    }
+}

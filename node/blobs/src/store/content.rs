@@ -1,0 +1,147 @@
+//! Writing, verifying and reading the content of stored blobs.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::blob::BlobRef;
+
+use super::Store;
+use super::bao::{self, BLOCK_BYTES, BaoFile};
+use super::lease::{Lease, OUTBOARD, PARTIAL, Stamp, stamp};
+use super::partial::Partial;
+use crate::blocking::{in_place, locked};
+use crate::error::BlobError;
+
+impl Store {
+    pub(crate) fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<Lease, BlobError> {
+        if let Some(lease) = self.get(owner, &BlobRef::of(bytes)) {
+            return Ok(lease);
+        }
+        let file = self.temp_file();
+        fs::write(file.path(), bytes)?;
+        self.import(owner, file.path())
+    }
+
+    /// Hashes a file and moves it into the store.
+    pub(crate) fn import(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
+        let (file, outboard) = (File::open(path)?, self.temp_file());
+        let blob = bao::hash(&file, file.metadata()?.len(), outboard.path())?;
+        self.install(&self.reserve(owner, blob, 0)?, path, Some(outboard.path()))
+    }
+
+    /// Makes another owner's verified blob one of this node's own. The two share their disk space.
+    pub(crate) fn adopt(&self, lease: &Lease) -> Result<Lease, BlobError> {
+        let (content, outboard) = (self.temp_file(), self.temp_file());
+        let link = |from: &Path, to: &Path| fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop));
+        link(lease.path(), content.path())?;
+        let has_outboard = link(&lease.path().with_extension(OUTBOARD), outboard.path()).is_ok();
+        self.install(&self.reserve(self.me, lease.blob(), 0)?, content.path(), has_outboard.then(|| outboard.path()))
+    }
+
+    /// Starts or resumes the download of an incomplete blob.
+    pub(crate) fn begin(lease: &Lease) -> Result<Arc<Partial>, BlobError> {
+        let [content, outboard] = [PARTIAL, OUTBOARD].map(|extension| lease.path().with_extension(extension));
+        let partial = Arc::new(Partial::open(lease.blob(), &content, &outboard)?);
+        *locked(&lease.stored.partial) = Arc::downgrade(&partial);
+        Ok(partial)
+    }
+
+    /// Completes a download that has written every block.
+    pub(crate) fn finish(&self, lease: &Lease) -> Result<Lease, BlobError> {
+        self.install(lease, &lease.path().with_extension(PARTIAL), None)
+    }
+
+    /// Moves verified files into place. An intact copy is kept instead, because it may have been synced.
+    fn install(&self, lease: &Lease, content: &Path, outboard: Option<&Path>) -> Result<Lease, BlobError> {
+        let mut verified = locked(&lease.stored.verified);
+        if !self.check_locked(lease, &mut verified) {
+            if let Some(outboard) = outboard.filter(|_| lease.blob().size > BLOCK_BYTES) {
+                fs::rename(outboard, lease.path().with_extension(OUTBOARD))?;
+            }
+            fs::rename(content, lease.path())?;
+            *verified = Some(stamp(lease.path())?);
+            lease.stored.is_complete.store(true, Ordering::Release);
+        }
+        for leftover in [content, &lease.path().with_extension(PARTIAL)] {
+            // These files usually do not exist.
+            let _ = fs::remove_file(leftover);
+        }
+        Ok(lease.renewed())
+    }
+
+    /// Makes blobs durable.
+    pub(crate) fn sync(&self, leases: &[Lease]) -> Result<(), BlobError> {
+        let folders: BTreeSet<&Path> = leases.iter().flat_map(|lease| lease.path().parent()).collect();
+        let paths = leases.iter().map(Lease::path).chain(folders).chain([self.dir.as_path()]);
+        Ok(paths.into_iter().try_for_each(|path| File::open(path)?.sync_all())?)
+    }
+
+    /// Returns whether a blob is complete and intact. Hashes it only if it has changed or has not been verified yet.
+    pub(crate) fn check(&self, lease: &Lease) -> bool {
+        let is_unchanged = lease.stored.verified.try_lock().is_ok_and(|verified| is_current(lease, &verified));
+        lease.is_complete()
+            && (is_unchanged || in_place(|| self.check_locked(lease, &mut locked(&lease.stored.verified))))
+    }
+
+    /// Like [`Self::check`], but always hashes the blob.
+    pub(crate) fn verify(&self, lease: &Lease) -> bool {
+        let mut verified = locked(&lease.stored.verified);
+        *verified = None;
+        self.check_locked(lease, &mut verified)
+    }
+
+    fn check_locked(&self, lease: &Lease, verified: &mut Option<Stamp>) -> bool {
+        if !lease.is_complete() || is_current(lease, verified) {
+            return lease.is_complete();
+        }
+        let (path, before) = (lease.path(), stamp(lease.path()).ok());
+        let result = lease.stored.rehash();
+        match &result {
+            Ok(true) => *verified = before,
+            Ok(false) => {
+                tracing::warn!(path = %path.display(), "dropping a damaged blob");
+                self.metrics.count_drop("damaged");
+                lease.stored.is_complete.store(false, Ordering::Release);
+                lease.stored.damages.fetch_add(1, Ordering::AcqRel);
+                *verified = None;
+                // If this fails, the next download replaces the file.
+                let _ = fs::remove_file(path);
+            }
+            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot verify a blob"),
+        }
+        result.unwrap_or(false)
+    }
+
+    /// Returns whole blocks of a complete blob with their proof. Drops a damaged blob and rebuilds a damaged outboard.
+    pub(crate) fn encode(&self, lease: &Lease, range: &Range<u64>) -> io::Result<Vec<u8>> {
+        let (blob, outboard) = (lease.blob(), lease.path().with_extension(OUTBOARD));
+        let encode = || {
+            let outboard = (blob.size > BLOCK_BYTES).then(|| File::open(&outboard)).transpose()?;
+            BaoFile { blob, content: File::open(lease.path())?, outboard }.encode(range)
+        };
+        encode().or_else(|_| {
+            let mut verified = locked(&lease.stored.verified);
+            // Another request may have rebuilt the outboard while this one waited for the lock.
+            encode().or_else(|_| {
+                *verified = None;
+                if !self.check_locked(lease, &mut verified) {
+                    return Err(ErrorKind::InvalidData.into());
+                }
+                let rebuilt = self.temp_file();
+                bao::hash(File::open(lease.path())?, blob.size, rebuilt.path())?;
+                fs::rename(rebuilt.path(), &outboard)?;
+                encode()
+            })
+        })
+    }
+}
+
+fn is_current(lease: &Lease, verified: &Option<Stamp>) -> bool {
+    verified.is_some() && stamp(lease.path()).ok() == *verified
+}

@@ -1,0 +1,217 @@
+//! Quota accounting and least-recently-used (LRU) eviction, without I/O.
+//!
+//! The limits are nested. One foreign owner may use half of the quota, and all foreign owners together three quarters.
+//! An owner that exceeds a limit evicts only blobs that count towards that limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_types::blob::BlobRef;
+
+use crate::error::BlobError;
+
+/// The least that a blob counts towards the quota, in bytes. This bounds the number of files and the size of the index.
+const BLOB_BYTES_MIN: u64 = 32 << 10;
+
+/// A blob and its owner.
+pub(super) type Key = (NodeId, BlobRef);
+
+/// Returns how much of the quota a blob of `size` bytes uses, including its outboard.
+pub(crate) fn quota_bytes(size: u64) -> u64 {
+    size.saturating_add(size / 256).max(BLOB_BYTES_MIN)
+}
+
+struct Entry<T> {
+    /// Any other reference to the value is a lease.
+    value: Arc<T>,
+    last_use: u64,
+    held_until_ms: u64,
+}
+
+/// A request for space.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Demand {
+    pub(super) owner: NodeId,
+    /// The quota to make available, in bytes.
+    pub(super) bytes: u64,
+    /// The size of the whole quota, in bytes.
+    pub(super) quota_bytes: u64,
+    /// The space that must be freed because the disk is almost full, in bytes.
+    pub(super) disk_deficit_bytes: u64,
+}
+
+/// All stored blobs, ordered by key and by last use.
+pub(super) struct Index<T> {
+    me: NodeId,
+    entries: BTreeMap<Key, Entry<T>>,
+    by_use: BTreeMap<u64, Key>,
+    uses: u64,
+    bytes_by_owner: BTreeMap<NodeId, u64>,
+    bytes: u64,
+}
+
+impl<T> Index<T> {
+    pub(super) const fn new(me: NodeId) -> Self {
+        Self {
+            me,
+            entries: BTreeMap::new(),
+            by_use: BTreeMap::new(),
+            uses: 0,
+            bytes_by_owner: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
+    pub(super) const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns an entry and marks it as the most recently used.
+    pub(super) fn touch(&mut self, key: &Key) -> Option<Arc<T>> {
+        let entry = self.entries.get_mut(key)?;
+        self.uses += 1;
+        self.by_use.remove(&std::mem::replace(&mut entry.last_use, self.uses));
+        self.by_use.insert(self.uses, *key);
+        Some(Arc::clone(&entry.value))
+    }
+
+    /// Adds an entry without checking the quota. Keeps an existing entry.
+    pub(super) fn insert(&mut self, key: Key, value: T) -> Arc<T> {
+        self.touch(&key).unwrap_or_else(|| {
+            let value = Arc::new(value);
+            self.uses += 1;
+            self.entries.insert(key, Entry { value: Arc::clone(&value), last_use: self.uses, held_until_ms: 0 });
+            self.by_use.insert(self.uses, key);
+            *self.bytes_by_owner.entry(key.0).or_default() += quota_bytes(key.1.size);
+            self.bytes += quota_bytes(key.1.size);
+            value
+        })
+    }
+
+    /// Protects an entry from eviction until the given time, replacing any earlier hold.
+    pub(super) fn hold(&mut self, key: &Key, until_ms: u64) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.held_until_ms = until_ms;
+        }
+    }
+
+    pub(super) fn is_leased(&self, key: &Key) -> bool {
+        self.entries.get(key).is_some_and(|entry| Arc::strong_count(&entry.value) > 1)
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) -> Option<Arc<T>> {
+        let entry = self.entries.remove(key)?;
+        self.by_use.remove(&entry.last_use);
+        *self.bytes_by_owner.entry(key.0).or_default() -= quota_bytes(key.1.size);
+        self.bytes -= quota_bytes(key.1.size);
+        Some(entry.value)
+    }
+
+    /// Returns an owner's entries in the order of their hashes, starting at `hash`.
+    pub(super) fn starting_at(&self, owner: NodeId, hash: Hash) -> impl Iterator<Item = &T> {
+        let entries = self.entries.range((owner, BlobRef { hash, size: 0 })..);
+        entries.take_while(move |(key, _)| key.0 == owner).map(|(_, entry)| &*entry.value)
+    }
+
+    /// Returns all entries, the most recently used first.
+    pub(super) fn newest(&self) -> impl Iterator<Item = &T> {
+        self.by_use.values().rev().filter_map(|key| Some(&*self.entries.get(key)?.value))
+    }
+
+    /// Selects the entries to evict, and returns them with an error if evicting them is not enough.
+    pub(super) fn victims(&mut self, now_ms: u64, demand: Demand) -> (BTreeSet<Key>, Result<(), BlobError>) {
+        let Demand { owner, bytes, quota_bytes: quota, disk_deficit_bytes } = demand;
+        let me = self.me;
+        let used_by = |owner| self.bytes_by_owner.get(&owner).copied().unwrap_or_default();
+        let limit = |used: u64, limit_bytes| {
+            (used.saturating_add(bytes).saturating_sub(limit_bytes), BlobError::Full { bytes, limit_bytes })
+        };
+        let limits: [(_, &dyn Fn(NodeId) -> bool); 4] = [
+            (limit(used_by(owner), quota / 2), &|of| of == owner),
+            (limit(self.bytes - used_by(me), quota / 4 * 3), &|of| of != me),
+            (limit(self.bytes, quota), &|_| true),
+            ((disk_deficit_bytes, BlobError::DiskFull), &|_| true),
+        ];
+        let (mut victims, mut leased, mut freed, mut result) = (BTreeSet::new(), Vec::new(), 0, Ok(()));
+        for ((excess, error), applies_to) in limits.into_iter().skip(if owner == me { 2 } else { 0 }) {
+            let mut candidates = self.by_use.values().filter(|key| applies_to(key.0));
+            while freed < excess
+                && let Some(key) = candidates.next()
+            {
+                if self.is_leased(key) {
+                    leased.push(*key);
+                } else if self.entries.get(key).is_some_and(|it| it.held_until_ms <= now_ms) && victims.insert(*key) {
+                    freed += quota_bytes(key.1.size);
+                }
+            }
+            if freed < excess {
+                result = result.and(Err(error));
+            }
+        }
+        // A leased entry is in use now. Moving it to the end also saves the next search from visiting it.
+        leased.iter().for_each(|key| drop(self.touch(key)));
+        (victims, result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const ME: NodeId = NodeId(1);
+    const QUOTA: u64 = 8 * BLOB_BYTES_MIN;
+
+    fn key(owner: u64, name: u8, size: u64) -> Key {
+        (NodeId(owner), BlobRef { hash: Hash([name; 32]), size })
+    }
+
+    /// Adds an entry as the store does, and returns its lease.
+    fn add(index: &mut Index<Key>, now_ms: u64, key: Key) -> Result<Arc<Key>, BlobError> {
+        let demand = Demand { owner: key.0, bytes: quota_bytes(key.1.size), quota_bytes: QUOTA, disk_deficit_bytes: 0 };
+        let (victims, result) = index.victims(now_ms, demand);
+        result?;
+        victims.iter().for_each(|victim| drop(index.remove(victim)));
+        Ok(index.insert(key, key))
+    }
+
+    #[test]
+    fn evicts_the_least_recently_used_entry_that_is_not_held() {
+        let mut index = Index::new(ME);
+        (0..8).for_each(|name| drop(add(&mut index, 0, key(1, name, 1))));
+        index.touch(&key(1, 0, 1));
+        index.hold(&key(1, 1, 1), 10);
+        for (now_ms, name, evicted) in [(9, 8, 2), (10, 9, 1)] {
+            add(&mut index, now_ms, key(1, name, 1)).unwrap();
+            assert!(index.newest().count() == 8 && index.touch(&key(1, evicted, 1)).is_none());
+        }
+    }
+
+    #[test]
+    fn flooding_owner_evicts_only_its_own_blobs() {
+        let mut index = Index::new(ME);
+        let others = [key(1, 0, 1), key(2, 0, 1)];
+        let flood = (0..100).map(|name| key(3, name, 1));
+        others.into_iter().chain(flood).for_each(|key| drop(add(&mut index, 0, key).unwrap()));
+        assert!(others.iter().all(|key| index.touch(key).is_some()));
+    }
+
+    proptest! {
+        #[test]
+        fn limits_hold_and_leased_entries_stay(steps in prop::collection::vec((1..5_u64, 0..QUOTA / 2, 0..4), 0..60)) {
+            let (mut index, mut leases) = (Index::new(ME), Vec::new());
+            for (name, (owner, size, dice)) in (0..).zip(steps) {
+                leases.extend(add(&mut index, 0, key(owner, name, size)).ok().filter(|_| dice == 0));
+                let used = |of: &dyn Fn(NodeId) -> bool| -> u64 {
+                    index.newest().filter(|key| of(key.0)).map(|key| quota_bytes(key.1.size)).sum()
+                };
+                prop_assert!(used(&|_| true) == index.bytes() && index.bytes() <= QUOTA);
+                prop_assert!(used(&|of| of != ME) <= QUOTA / 4 * 3);
+                prop_assert!((2..5).all(|owner| used(&|of| of.0 == owner) <= QUOTA / 2));
+                prop_assert!(leases.iter().all(|lease| index.is_leased(lease)));
+            }
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Leases: reference-counted handles to stored blobs.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::SystemTime;
+
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_types::blob::BlobRef;
+use rustix::io::Errno;
+
+use super::partial::Partial;
+use crate::blocking::locked;
+use crate::error::BlobError;
+
+/// File name extension of a blob's content during its download.
+pub(super) const PARTIAL: &str = "part";
+/// File name extension of a blob's outboard.
+pub(super) const OUTBOARD: &str = "obao";
+
+/// A file's size and modification time. If they change, the file is hashed again.
+pub(super) type Stamp = (u64, SystemTime);
+
+pub(super) fn stamp(path: &Path) -> io::Result<Stamp> {
+    let metadata = fs::metadata(path)?;
+    Ok((metadata.len(), metadata.modified()?))
+}
+
+/// One owner's copy of a blob. It is incomplete before its download ends, and after it was found damaged.
+#[derive(Debug)]
+pub(super) struct Stored {
+    pub(super) owner: NodeId,
+    pub(super) blob: BlobRef,
+    pub(super) path: PathBuf,
+    pub(super) is_complete: AtomicBool,
+    /// Number of times that the content was found damaged.
+    pub(super) damages: AtomicU32,
+    /// The stamp at the last verification by this process. The lock is held to hash, replace or delete the content.
+    pub(super) verified: Mutex<Option<Stamp>>,
+    pub(super) partial: Mutex<Weak<Partial>>,
+    download: tokio::sync::Mutex<Option<(u64, BlobError)>>,
+}
+
+impl Stored {
+    pub(super) fn new(owner: NodeId, blob: BlobRef, path: PathBuf, is_complete: bool) -> Self {
+        Self {
+            owner,
+            blob,
+            path,
+            is_complete: is_complete.into(),
+            damages: AtomicU32::default(),
+            verified: Mutex::default(),
+            partial: Mutex::default(),
+            download: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Hashes the content, and returns whether it is intact. An error says nothing about the content.
+    pub(super) fn rehash(&self) -> io::Result<bool> {
+        let mut hasher = blake3::Hasher::new();
+        match File::open(&self.path).and_then(|file| hasher.update_reader(file).map(drop)) {
+            Ok(()) => Ok(BlobRef { hash: Hash(*hasher.finalize().as_bytes()), size: hasher.count() } == self.blob),
+            Err(error) if error.kind() == ErrorKind::NotFound || Errno::from_io_error(&error) == Some(Errno::IO) => {
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// A handle to a stored blob. The blob is not evicted or removed while a lease on it exists.
+#[derive(Clone, Debug)]
+pub struct Lease {
+    pub(super) stored: Arc<Stored>,
+    /// The value of `stored.damages` when the lease was taken.
+    damages: u32,
+}
+
+impl Lease {
+    pub(super) fn new(stored: Arc<Stored>) -> Self {
+        Self { damages: stored.damages.load(Ordering::Acquire), stored }
+    }
+
+    #[must_use]
+    pub fn blob(&self) -> BlobRef {
+        self.stored.blob
+    }
+
+    /// Returns the path of the content. The file must not be modified.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.stored.path
+    }
+
+    pub(crate) fn owner(&self) -> NodeId {
+        self.stored.owner
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.stored.is_complete.load(Ordering::Acquire)
+    }
+
+    /// Returns whether the content was found damaged during this lease, even if it has been replaced since.
+    pub(crate) fn saw_damage(&self) -> bool {
+        self.stored.damages.load(Ordering::Acquire) != self.damages
+    }
+
+    /// Returns a new lease on the same blob.
+    pub(crate) fn renewed(&self) -> Self {
+        Self::new(Arc::clone(&self.stored))
+    }
+
+    /// Returns the running download, if there is one.
+    pub(crate) fn partial(&self) -> Option<Arc<Partial>> {
+        locked(&self.stored.partial).upgrade()
+    }
+
+    /// Returns the lock that a download holds. It contains the last failure and its monotonic time in microseconds.
+    pub(crate) fn download(&self) -> &tokio::sync::Mutex<Option<(u64, BlobError)>> {
+        &self.stored.download
+    }
+}

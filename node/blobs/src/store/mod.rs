@@ -1,0 +1,255 @@
+//! The blob store: plain files under a disk quota.
+//!
+//! ```text
+//! blobs/OWNER/HASH-SIZE       the content
+//! blobs/OWNER/HASH-SIZE.part  the content during its download
+//! blobs/OWNER/HASH-SIZE.obao  the outboard, which is rebuilt if it is damaged
+//! blobs/tmp/                  emptied at startup
+//! ```
+//!
+//! The file names are the only persistent index. Files are not synced unless a caller asks for it, so a power loss may
+//! damage any of them. The store therefore hashes a file before its first use after a start, and again whenever its size
+//! or modification time has changed.
+//!
+//! Most methods block.
+
+mod bao;
+mod content;
+mod index;
+mod lease;
+mod partial;
+mod temp_file;
+mod trees;
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_runtime::clock;
+use mesh30k_runtime::telemetry::BlobMetrics;
+use mesh30k_types::blob::BlobRef;
+
+pub(crate) use self::bao::{BLOCK_BYTES, Verified};
+pub(crate) use self::index::quota_bytes;
+use self::index::{Demand, Index, Key};
+pub use self::lease::Lease;
+use self::lease::{OUTBOARD, PARTIAL, Stored};
+pub(crate) use self::partial::Partial;
+pub use self::temp_file::TempFile;
+pub(crate) use self::trees::distinct_files;
+use crate::blocking::locked;
+use crate::error::BlobError;
+
+const TEMP_DIR: &str = "tmp";
+/// The blobs found at startup are not evicted for this long, so that resumed tasks can lease them again. Meanwhile the
+/// store may exceed its quota by a quarter.
+const STARTUP_HOLD_MS: u64 = 60_000;
+/// An uploaded blob is not evicted for this long, or until it is first used.
+const UPLOAD_HOLD_MS: u64 = 3_600_000;
+
+/// The space that the store may use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Capacity {
+    pub(crate) quota_bytes: u64,
+    /// The disk space to leave free for the rest of the node.
+    pub(crate) disk_reserve_bytes: u64,
+}
+
+pub(crate) struct Store {
+    pub(crate) me: NodeId,
+    pub(crate) capacity: Capacity,
+    pub(crate) metrics: BlobMetrics,
+    dir: PathBuf,
+    startup_ends_ms: u64,
+    temp_files: AtomicU64,
+    index: Mutex<Index<Stored>>,
+}
+
+impl Store {
+    /// Creates the directory if necessary, and indexes the blobs in it.
+    pub(crate) fn open(dir: &Path, me: NodeId, capacity: Capacity, metrics: BlobMetrics) -> io::Result<Self> {
+        let temp = dir.join(TEMP_DIR);
+        if temp.exists() {
+            fs::remove_dir_all(&temp)?;
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(temp)?;
+        let store = Self {
+            me,
+            capacity,
+            metrics,
+            dir: dir.to_owned(),
+            startup_ends_ms: clock::monotonic().0 + STARTUP_HOLD_MS,
+            temp_files: AtomicU64::default(),
+            index: Mutex::new(Index::new(me)),
+        };
+        let mut index = locked(&store.index);
+        for key in scan(dir)? {
+            let path = store.path(&key);
+            let is_complete = path.exists();
+            index.insert(key, Stored::new(key.0, key.1, path, is_complete));
+            index.hold(&key, store.startup_ends_ms);
+        }
+        store.report(&index);
+        drop(index);
+        Ok(store)
+    }
+
+    pub(crate) fn temp_file(&self) -> TempFile {
+        TempFile(self.dir.join(TEMP_DIR).join(self.temp_files.fetch_add(1, Ordering::Relaxed).to_string()))
+    }
+
+    pub(crate) fn used_bytes(&self) -> u64 {
+        locked(&self.index).bytes()
+    }
+
+    /// Leases an entry, which may be incomplete or unverified. Does not block.
+    pub(crate) fn peek(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        locked(&self.index).touch(&(owner, *blob)).map(Lease::new)
+    }
+
+    /// Leases a blob if it is complete and verified.
+    pub(crate) fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        let lease = self.peek(owner, blob)?;
+        if clock::monotonic().0 >= self.startup_ends_ms {
+            locked(&self.index).hold(&(owner, *blob), 0);
+        }
+        self.check(&lease).then_some(lease)
+    }
+
+    /// Protects a blob from eviction until the task for which it was uploaded leases it.
+    pub(crate) fn hold_upload(&self, lease: &Lease) {
+        locked(&self.index).hold(&(lease.owner(), lease.blob()), clock::monotonic().0 + UPLOAD_HOLD_MS);
+    }
+
+    /// Leases an entry, adding an incomplete one if necessary. `unwritten_bytes` of it are not on the disk yet.
+    pub(crate) fn reserve(&self, owner: NodeId, blob: BlobRef, unwritten_bytes: u64) -> Result<Lease, BlobError> {
+        let key = (owner, blob);
+        let disk_deficit_bytes = self.disk_deficit_bytes(unwritten_bytes)?;
+        fs::create_dir_all(self.dir.join(owner.to_string()))?;
+        let mut index = locked(&self.index);
+        if let Some(stored) = index.touch(&key) {
+            return Ok(Lease::new(stored));
+        }
+        let trash = self.evict(&mut index, owner, quota_bytes(blob.size), disk_deficit_bytes)?;
+        let stored = index.insert(key, Stored::new(owner, blob, self.path(&key), false));
+        self.report(&index);
+        drop((index, trash));
+        Ok(Lease::new(stored))
+    }
+
+    /// Evicts blobs until `bytes` of the quota are free for this node, and the disk can take `unwritten_bytes`.
+    pub(crate) fn make_room(&self, bytes: u64, unwritten_bytes: u64) -> Result<(), BlobError> {
+        let disk_deficit_bytes = self.disk_deficit_bytes(unwritten_bytes)?;
+        let trash = self.evict(&mut locked(&self.index), self.me, bytes, disk_deficit_bytes);
+        trash.map(drop)
+    }
+
+    /// Evicts as much as possible of what exceeds the quota or the disk.
+    pub(crate) fn trim(&self) -> Result<(), BlobError> {
+        self.make_room(0, 0)
+    }
+
+    /// Deletes a blob, unless it is leased.
+    pub(crate) fn remove(&self, owner: NodeId, blob: &BlobRef) -> Result<(), BlobError> {
+        let mut index = locked(&self.index);
+        if index.is_leased(&(owner, *blob)) {
+            return Err(BlobError::InUse(blob.hash));
+        }
+        let trash = self.unlink(&mut index, &(owner, *blob));
+        drop((index, trash));
+        Ok(())
+    }
+
+    /// Returns up to `limit` of this node's complete blobs, in the order of their hashes and starting at `hash`.
+    pub(crate) fn own_from(&self, hash: Hash, limit: usize) -> Vec<BlobRef> {
+        complete(locked(&self.index).starting_at(self.me, hash), limit)
+    }
+
+    /// Returns up to `limit` of this node's complete blobs, the most recently used first.
+    pub(crate) fn own_newest(&self, limit: usize) -> Vec<BlobRef> {
+        complete(locked(&self.index).newest().filter(|stored| stored.owner == self.me), limit)
+    }
+
+    /// Makes room for `bytes`. Evicts nothing if that is impossible, unless `bytes` is zero.
+    fn evict(
+        &self,
+        index: &mut Index<Stored>,
+        owner: NodeId,
+        bytes: u64,
+        disk_deficit_bytes: u64,
+    ) -> Result<Vec<TempFile>, BlobError> {
+        let (now_ms, mut quota_bytes) = (clock::monotonic().0, self.capacity.quota_bytes);
+        let mut select = |quota_bytes| index.victims(now_ms, Demand { owner, bytes, quota_bytes, disk_deficit_bytes });
+        let (mut victims, mut result) = select(quota_bytes);
+        if result.is_err() && now_ms < self.startup_ends_ms {
+            quota_bytes += quota_bytes / 4;
+            if let (fewer, Ok(())) = select(quota_bytes) {
+                (victims, result) = (fewer, Ok(()));
+            }
+        }
+        if bytes > 0 {
+            result.inspect_err(|_| self.metrics.count_drop("full"))?;
+        }
+        victims.iter().for_each(|_| self.metrics.count_drop("evicted"));
+        Ok(victims.iter().flat_map(|key| self.unlink(index, key)).collect())
+    }
+
+    /// Removes an entry and moves its files aside. Deleting a large file is slow, so the caller drops them after it has
+    /// unlocked the index.
+    fn unlink(&self, index: &mut Index<Stored>, key: &Key) -> Vec<TempFile> {
+        index.remove(key);
+        self.report(index);
+        let move_aside = |extension| {
+            let (path, trash) = (self.path(key).with_extension(extension), self.temp_file());
+            // A full disk can refuse to rename a file.
+            if fs::rename(&path, trash.path()).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+                drop(TempFile(path));
+            }
+            trash
+        };
+        ["", PARTIAL, OUTBOARD].map(move_aside).into()
+    }
+
+    fn disk_deficit_bytes(&self, unwritten_bytes: u64) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(&self.dir)?;
+        let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+        Ok(self.capacity.disk_reserve_bytes.saturating_add(unwritten_bytes).saturating_sub(free_bytes))
+    }
+
+    fn path(&self, (owner, blob): &Key) -> PathBuf {
+        self.dir.join(format!("{owner}/{}-{}", blob.hash, blob.size))
+    }
+
+    fn report(&self, index: &Index<Stored>) {
+        self.metrics.stored_bytes.set(i64::try_from(index.bytes()).unwrap_or(i64::MAX));
+    }
+}
+
+fn complete<'a>(entries: impl Iterator<Item = &'a Stored>, limit: usize) -> Vec<BlobRef> {
+    entries.filter(|stored| stored.is_complete.load(Ordering::Acquire)).map(|stored| stored.blob).take(limit).collect()
+}
+
+/// Returns the key of each file in the owners' directories, oldest first.
+fn scan(dir: &Path) -> io::Result<Vec<Key>> {
+    let parse = |path: &Path| {
+        let (hash, size) = path.file_stem()?.to_str()?.split_once('-')?;
+        Some(BlobRef { hash: hash.parse().ok()?, size: size.parse().ok()? })
+    };
+    let mut found = Vec::new();
+    for folder in fs::read_dir(dir)? {
+        let folder = folder?;
+        let Ok(owner) = folder.file_name().to_string_lossy().parse::<NodeId>() else { continue };
+        for file in fs::read_dir(folder.path())? {
+            let file = file?;
+            if let Some(blob) = parse(&file.path()) {
+                found.push((file.metadata()?.modified()?, (owner, blob)));
+            }
+        }
+    }
+    found.sort_unstable();
+    Ok(found.into_iter().map(|(_, key)| key).collect())
+}

@@ -1,0 +1,76 @@
+//! Directories: a blob that lists files, and those files.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::Read as _;
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
+
+use super::{Lease, Store};
+use crate::error::BlobError;
+
+/// Returns the files of a directory, with identical files listed once.
+pub(crate) fn distinct_files(tree: &Tree) -> BTreeSet<BlobRef> {
+    tree.files().map(|(_, blob)| blob).collect()
+}
+
+impl Store {
+    /// Decodes a complete blob as a directory listing. Reads only the first bytes of any other file.
+    pub(crate) fn listing(&self, root: &Lease) -> Result<Tree, BlobError> {
+        let mut magic = [0; TREE_MAGIC.len()];
+        let is_listing = root.blob().size <= TREE_BYTES_MAX as u64
+            && File::open(root.path())?.read_exact(&mut magic).is_ok()
+            && magic == TREE_MAGIC;
+        if !is_listing {
+            return Err(TreeError::Malformed.into());
+        }
+        let bytes = fs::read(root.path())?;
+        if BlobRef::of(&bytes) != root.blob() {
+            self.verify(root);
+            return Err(BlobError::Missing(root.blob().hash));
+        }
+        Ok(Tree::from_bytes(&bytes)?)
+    }
+
+    /// Returns the files of a complete blob, or `None` if it is not a directory.
+    pub(crate) fn files(&self, root: &Lease) -> Result<Option<BTreeSet<BlobRef>>, BlobError> {
+        match self.listing(root) {
+            Ok(tree) => Ok(Some(distinct_files(&tree))),
+            Err(BlobError::Tree(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Leases all of `blobs`, or fails with the first one that is missing.
+    pub(crate) fn get_all(
+        &self,
+        owner: NodeId,
+        blobs: impl IntoIterator<Item = BlobRef>,
+    ) -> Result<Vec<Lease>, BlobError> {
+        blobs.into_iter().map(|blob| self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))).collect()
+    }
+
+    /// Leases a blob and, if it is a directory, those of its files that exist. Does not verify them.
+    pub(crate) fn peek_all(&self, owner: NodeId, root: &BlobRef) -> Vec<Lease> {
+        let Some(root) = self.peek(owner, root) else { return Vec::new() };
+        let files = self.files(&root).ok().flatten().unwrap_or_default();
+        std::iter::once(root).chain(files.iter().filter_map(|file| self.peek(owner, file))).collect()
+    }
+
+    /// Deletes a blob and, if it is a directory, those of its files that are not leased.
+    pub(crate) fn remove_all(&self, owner: NodeId, root: &BlobRef) -> Result<(), BlobError> {
+        let files: Vec<BlobRef> = self.peek_all(owner, root).iter().skip(1).map(Lease::blob).collect();
+        self.remove(owner, root)?;
+        files.iter().for_each(|file| drop(self.remove(owner, file)));
+        Ok(())
+    }
+
+    /// Returns the total size of the blobs, and of the files in those directories, that are not complete.
+    pub(crate) fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
+        let complete = |blob: &BlobRef| self.peek(owner, blob).filter(Lease::is_complete);
+        let files = blobs.iter().filter_map(|blob| self.files(&complete(blob)?).ok()?).flatten();
+        let all: BTreeSet<BlobRef> = files.chain(blobs.iter().copied()).collect();
+        all.iter().filter(|blob| complete(blob).is_none()).fold(0, |sum, blob| sum.saturating_add(blob.size))
+    }
+}

@@ -1,0 +1,87 @@
+//! Who may read what.
+
+use super::*;
+use crate::wire::Claim;
+
+#[tokio::test]
+async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
+    let mut mesh = Mesh::new();
+    let (owner, reader, other) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
+    let (secret, tree) = (owner.put(b"secret"), owner.put_tree(&[b"listed".to_vec()]));
+    let (listed, absent) = (BlobRef::of(b"listed"), BlobRef::of(b"absent"));
+    let (control, peer) = (&mesh.running[&2].0, mesh.running[&1].0.local_peer_id());
+    let read = async |ticket: Ticket, tree, blob, start, end| {
+        let request = encode(&Request::Read { claim: Claim { ticket, tree, blob }, start, end });
+        borsh::from_slice::<Response>(&control.request(peer, lanes::BLOB, request.into(), TIMEOUT).await.unwrap())
+            .unwrap()
+    };
+    let edited = |mut ticket: Ticket, edit: &dyn Fn(&mut Ticket)| {
+        edit(&mut ticket);
+        ticket
+    };
+    for (ticket, tree, blob) in
+        [(owner.ticket(&reader, secret), None, secret), (owner.ticket(&reader, tree), Some(tree), listed)]
+    {
+        assert!(matches!(read(ticket, tree, blob, 0, 6).await, Response::Data { .. }));
+    }
+    let own_tree = reader.put_tree(&[b"secret".to_vec()]);
+    let denied = [
+        (owner.ticket(&reader, absent), None, absent),
+        (owner.blobs.ticket(reader.id, &[tree], &[], std::time::Duration::from_secs(60)), Some(tree), listed),
+        (owner.ticket(&reader, listed), None, secret),
+        (owner.ticket(&other, secret), None, secret),
+        (owner.ticket(&reader, tree), Some(tree), secret),
+        (reader.ticket(&reader, secret), None, secret),
+        (reader.ticket(&reader, own_tree), Some(own_tree), secret),
+        (edited(reader.ticket(&reader, secret), &|ticket| ticket.owner = id(1)), None, secret),
+        (edited(owner.ticket(&reader, listed), &|ticket| ticket.blobs.push(secret.hash)), None, secret),
+        (edited(owner.ticket(&other, secret), &|ticket| ticket.grantee = id(2)), None, secret),
+        (edited(owner.ticket(&reader, secret), &|ticket| ticket.expires.0 += 1), None, secret),
+    ];
+    for (case, (ticket, tree, blob)) in denied.into_iter().enumerate() {
+        assert_eq!(read(ticket, tree, blob, 0, 6).await, Response::Denied, "case {case}");
+    }
+    for (start, end) in [(0, 0), (1, 6), (0, 7), (6, 0), (0, u64::MAX), (u64::MAX - 1, u64::MAX)] {
+        assert_eq!(read(owner.ticket(&reader, secret), None, secret, start, end).await, Response::Denied);
+    }
+    let ticket = owner.ticket(&reader, secret);
+    assert!(!ticket.is_expired(ticket.expires.0) && ticket.is_expired(ticket.expires.0 + 61_000));
+}
+
+#[tokio::test]
+async fn one_owner_cannot_use_what_a_host_holds_for_another() {
+    let mut mesh = Mesh::new();
+    let (owner, host, thief) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
+    let secret = owner.put(b"secret");
+    host.fetch(&owner, secret).await.unwrap();
+    assert_eq!([owner.id, thief.id].map(|owner| host.blobs.missing_bytes(owner, &[secret])), [0, 6]);
+    assert!(matches!(host.fetch(&thief, secret).await, Err(BlobError::Unavailable { .. })));
+    let mut forged = thief.ticket(&host, secret);
+    forged.owner = owner.id;
+    assert_eq!(host.blobs.fetch(&forged, secret, &[]).await.unwrap_err(), BlobError::BadTicket(secret.hash));
+}
+
+#[tokio::test]
+async fn pin_decides_which_nodes_obtain_a_blob() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let readers = [mesh.start(2).await, mesh.start(3).await, mesh.start(4).await];
+    let blob = owner.put_tree(&[content(1, MIB), Vec::new()]);
+    let allowed =
+        PinSettings { allowed_nodes: vec![id(2)], allowed_accounts: vec![record(3).account], ..Default::default() };
+    let public = PinSettings { is_public: true, ..Default::default() };
+    for (settings, expected) in
+        [(PinSettings::default(), [false; 3]), (allowed, [true, true, false]), (public, [true; 3])]
+    {
+        owner.pin(blob, settings);
+        for (reader, is_allowed) in readers.iter().zip(expected) {
+            let result = reader.blobs.obtain(&blob.hash.to_string(), Some(owner.id)).await;
+            assert!(if is_allowed {
+                result.unwrap().is_directory
+            } else {
+                matches!(result, Err(BlobError::NotFound(_)))
+            });
+            assert_eq!(reader.blobs.tree(reader.id, &blob).is_ok(), is_allowed);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Replicas and their repair.
+
+use super::*;
+
+fn opt_in(parts: &mut BlobParts) {
+    parts.replica_bytes = 4 * MIB as u64;
+}
+
+async fn replicas(owner: &Node, blob: BlobRef, holds: impl Fn(&[NodeId]) -> bool) -> Vec<NodeId> {
+    let mut found = Vec::new();
+    eventually(|| {
+        found = owner.blobs.find(&blob.hash.short()).unwrap().replicas;
+        holds(&found)
+    })
+    .await;
+    found
+}
+
+#[tokio::test]
+async fn lost_replica_is_replaced_on_a_node_that_opted_in() {
+    let mut mesh = Mesh::new();
+    let (owner, opted_out) = (mesh.start(1).await, mesh.start(2).await);
+    let hosts = [mesh.start_with(3, opt_in).await, mesh.start_with(4, opt_in).await, mesh.start_with(5, opt_in).await];
+    let (blob, too_large) = (owner.put_tree(&[content(1, MIB), content(2, 9)]), owner.put(&content(3, 5 * MIB)));
+    [too_large, blob].into_iter().for_each(|blob| owner.pin(blob, PinSettings { copies: 2, ..Default::default() }));
+    let lost = replicas(&owner, blob, |nodes| nodes.len() == 2).await[0];
+    mesh.kill(lost.0 as u8).await;
+    replicas(&owner, blob, |nodes| nodes.len() == 2 && !nodes.contains(&lost)).await;
+    let alive = || hosts.iter().filter(|host| host.id != lost);
+    assert!(alive().all(|host| host.blobs.tree(owner.id, &blob).is_ok() && host.blobs.list(0).len() == 1));
+    assert_eq!(opted_out.blobs.usage().0, 0);
+
+    owner.blobs.remove(&blob.hash.short()).await.unwrap();
+    eventually(|| alive().all(|host| host.blobs.list(0).is_empty())).await;
+}
+
+#[tokio::test]
+async fn replica_survives_a_restart_serves_a_public_blob_and_restores_the_owner() {
+    let mut mesh = Mesh::new();
+    let (owner, host) = (mesh.start(1).await, mesh.start_with(2, opt_in).await);
+    let blob = owner.put(&content(1, 2 * MIB));
+    owner.pin(blob, PinSettings { copies: 1, is_public: true, ..Default::default() });
+    replicas(&owner, blob, |nodes| nodes == [id(2)]).await;
+    let own_dir = owner.dir.join("1");
+    drop((owner, host));
+    mesh.kill(1).await;
+
+    let (_host, reader) = (mesh.start_with(2, opt_in).await, mesh.start(3).await);
+    assert_eq!(reader.blobs.obtain(&blob.hash.to_string(), None).await.unwrap().blob, blob);
+
+    std::fs::remove_dir_all(own_dir).unwrap();
+    let owner = mesh.start(1).await;
+    eventually(|| owner.blobs.get(owner.id, &blob).is_some()).await;
+}
+
+#[tokio::test]
+async fn host_that_only_claims_to_store_a_replica_is_not_counted() {
+    let mut mesh = Mesh::new();
+    let (owner, checks) = (mesh.start(1).await, Arc::new(tokio::sync::Semaphore::new(0)));
+    let counted = Arc::clone(&checks);
+    mesh.fake(2, move |request| {
+        counted.add_permits(matches!(request, Request::Read { .. }).into());
+        Some(Response::Stored)
+    })
+    .await;
+    let blob = owner.put(b"rain");
+    owner.pin(blob, PinSettings { copies: 1, ..Default::default() });
+    eventually(|| checks.available_permits() >= 2).await;
+    assert_eq!(
+        (owner.blobs.find(&blob.hash.short()).unwrap().replicas, owner.metrics.missing_replicas.get()),
+        (vec![], 1)
+    );
+}

@@ -1,0 +1,87 @@
+//! Restarts, damage and limits on one node.
+
+use std::convert::Infallible;
+use std::os::unix::fs::PermissionsExt as _;
+
+use futures::{TryStreamExt as _, stream};
+
+use super::*;
+
+#[tokio::test]
+async fn restart_keeps_blobs_with_their_owners_and_drops_damaged_ones() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    let [good, bad] = [1, 2].map(|seed| node.blobs.put(id(2), &content(seed, MIB)).unwrap());
+    flip_bit(bad.path(), 12_345);
+    let temp = node.blobs.temp_file();
+    std::fs::write(temp.path(), "left by a crash").unwrap();
+
+    let node = mesh.start(1).await;
+    assert_eq!(on_disk(&node.blobs.get(id(2), &good.blob()).unwrap()), good.blob());
+    assert!(node.blobs.get(id(1), &good.blob()).is_none() && node.blobs.get(id(2), &bad.blob()).is_none());
+    assert_eq!(node.blobs.missing_bytes(id(2), &[good.blob(), bad.blob()]), MIB as u64);
+    assert!(!temp.path().exists());
+    assert_eq!(node.dir.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+}
+
+#[tokio::test]
+async fn verify_reports_damage_to_every_lease_that_may_have_read_it() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    let bytes = content(1, 100);
+    let [first, second] = [(); 2].map(|()| node.blobs.put(node.id, &bytes).unwrap());
+    assert!(node.blobs.verify(&first));
+    flip_bit(first.path(), 7);
+    assert!(!node.blobs.verify(&first) && node.blobs.get(node.id, &first.blob()).is_none());
+    let replaced = node.blobs.put(node.id, &bytes).unwrap();
+    assert!(node.blobs.verify(&replaced) && !node.blobs.verify(&second));
+    std::fs::write(replaced.path(), "edited").unwrap();
+    assert!(node.blobs.get(node.id, &first.blob()).is_none());
+}
+
+#[tokio::test]
+async fn eviction_spares_leased_pinned_and_uploaded_blobs() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start_with(1, |parts| parts.quota_bytes = 9 * MIB as u64).await;
+    let upload = stream::iter([Ok::<_, Infallible>(content(0, 2 * MIB).into())]);
+    let uploaded = node.blobs.upload(upload).await.unwrap();
+    let (leased, pinned) = (node.blobs.put(node.id, &content(1, 2 * MIB)).unwrap(), node.put(&content(2, 2 * MIB)));
+    node.pin(pinned, PinSettings::default());
+    let [evicted, newest] = [3, 4].map(|seed| node.put(&content(seed, 2 * MIB)));
+    let is_kept = |blob| node.blobs.get(node.id, &blob).is_some();
+    assert_eq!([uploaded, leased.blob(), pinned, newest, evicted].map(is_kept), [true, true, true, true, false]);
+
+    let error = node.blobs.put(node.id, &content(5, 8 * MIB)).unwrap_err();
+    assert!(matches!(error, BlobError::Full { limit_bytes, .. } if limit_bytes == 9 * MIB as u64) && is_kept(newest));
+    assert_eq!(node.blobs.remove(&leased.blob().hash.short()).await, Err(BlobError::InUse(leased.blob().hash)));
+    assert_eq!(node.blobs.remove(&pinned.hash.short()).await, Ok(pinned));
+    assert_eq!(std::fs::read_dir(node.dir.join("1")).unwrap().count(), 6, "three blobs and their outboards");
+}
+
+#[tokio::test]
+async fn full_disk_refuses_new_blobs() {
+    let mut mesh = Mesh::new();
+    let (owner, full) = (mesh.start(1).await, mesh.start_with(2, |parts| parts.disk_reserve_bytes = u64::MAX).await);
+    assert_eq!(full.blobs.put(full.id, b"rain").unwrap_err(), BlobError::DiskFull);
+    assert_eq!(full.blobs.prepare_upload(vec![BlobRef::of(b"rain")]).await, Err(BlobError::DiskFull));
+    assert_eq!(full.fetch(&owner, owner.put(b"rain")).await.unwrap_err(), BlobError::DiskFull);
+}
+
+#[tokio::test]
+async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    for size in [0, 1, MIB, 2 * MIB + 1] {
+        let bytes = content(1, size);
+        let chunks = bytes.chunks(100_000).map(|chunk| Ok::<_, Infallible>(chunk.to_vec().into()));
+        let blob = node.blobs.upload(stream::iter(chunks)).await.unwrap();
+        assert_eq!(node.blobs.prepare_upload(vec![BlobRef::of(&bytes)]).await, Ok(Vec::new()));
+        let lease = node.blobs.open(&blob.hash.short()).unwrap();
+        assert!(node.blobs.read(lease.clone()).try_collect::<Vec<_>>().await.unwrap().concat() == bytes);
+        if size > 0 {
+            flip_bit(lease.path(), 0);
+            assert!(node.blobs.read(lease).try_collect::<Vec<_>>().await.is_err());
+            assert!(node.blobs.get(node.id, &blob).is_none());
+        }
+    }
+}

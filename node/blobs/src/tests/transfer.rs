@@ -1,0 +1,126 @@
+//! Downloads from honest and faulty holders.
+
+use futures::future::{join_all, try_join_all};
+
+use super::*;
+use crate::store::{Capacity, Store};
+
+/// Returns a responder that serves `bytes` to any node, but denies ranges that end after `limit_bytes`.
+fn holder(mesh: &Mesh, bytes: &[u8], limit_bytes: u64) -> impl FnMut(Request) -> Option<Response> + use<> {
+    let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+    let dir = mesh.dir.path().join(format!("fake-{}", mesh.running.len()));
+    let store = Store::open(&dir, id(1), capacity, Metrics::new().unwrap().blobs).unwrap();
+    let lease = store.put(id(1), bytes).unwrap();
+    move |request| match request {
+        Request::Read { start, end, .. } if end <= limit_bytes => {
+            Some(Response::Data { available: u64::MAX, encoded: store.encode(&lease, &(start..end)).unwrap() })
+        }
+        _ => Some(Response::Denied),
+    }
+}
+
+#[tokio::test]
+async fn fetches_a_directory_with_many_small_files_once() {
+    let mut mesh = Mesh::new();
+    let (owner, host) = (mesh.start(1).await, mesh.start(2).await);
+    let sizes = (0..500).chain([16_383, 16_384, 16_385, 3 * MIB + 1]);
+    let files: Vec<_> = sizes.map(|size| content(1, size)).collect();
+    let root = owner.put_tree(&files);
+    let ticket = owner.ticket(&host, root);
+    for (tree, leases) in try_join_all([(); 3].map(|()| host.blobs.fetch_tree(&ticket, root, &[]))).await.unwrap() {
+        assert_eq!((tree.files().count(), leases.len()), (files.len(), files.len() + 1));
+        assert!(leases.iter().all(|lease| on_disk(lease) == lease.blob()));
+    }
+    assert_eq!(owner.metrics.sent_bytes.get(), root.size + files.concat().len() as u64);
+    assert_eq!(host.blobs.missing_bytes(owner.id, &[root]), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn origin_sends_at_most_one_and_a_half_copies_to_four_nodes() {
+    let mut mesh = Mesh::new();
+    let origin = mesh.start(1).await;
+    let hosts = [mesh.start(2).await, mesh.start(3).await, mesh.start(4).await, mesh.start(5).await];
+    let blob = origin.put(&content(1, 16 * MIB));
+    for lease in join_all(hosts.iter().map(|host| host.fetch(&origin, blob))).await {
+        assert_eq!(on_disk(&lease.unwrap()), blob);
+    }
+    assert!(origin.metrics.sent_bytes.get() <= blob.size * 3 / 2, "{}", origin.metrics.sent_bytes.get());
+}
+
+#[tokio::test]
+async fn stalling_and_lying_holders_are_dropped() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let host = mesh.start_with(2, |parts| parts.stall_timeout = Duration::from_secs(1)).await;
+    let patient = mesh.start_with(3, |parts| parts.stall_timeout = Duration::from_secs(10)).await;
+    let bytes = content(1, 2 * MIB);
+    let (blob, mut honest) = (BlobRef::of(&bytes), holder(&mesh, &bytes, u64::MAX));
+    mesh.fake(4, |_| None).await;
+    mesh.fake(5, move |request| {
+        let Response::Data { available, mut encoded } = honest(request)? else { return None };
+        *encoded.last_mut()? ^= 1;
+        Some(Response::Data { available, encoded })
+    })
+    .await;
+    let error = host.blobs.fetch(&owner.ticket(&host, blob), blob, &[id(4)]).await.unwrap_err();
+    assert!(error.to_string().contains("node 4: no response within 1s"), "{error}");
+    let ticket = owner.ticket(&patient, blob);
+    let error = patient.blobs.fetch(&ticket, blob, &[id(5)]).await.unwrap_err();
+    assert!(error.to_string().contains("node 5: it sent data that does not match the hash"), "{error}");
+    owner.put(&bytes);
+    assert_eq!(on_disk(&patient.blobs.fetch(&ticket, blob, &[id(4), id(5)]).await.unwrap()), blob);
+}
+
+#[tokio::test]
+async fn download_resumes_after_a_restart_and_replaces_damaged_ranges() {
+    let mut mesh = Mesh::new();
+    let (owner, host) = (mesh.start(1).await, mesh.start(2).await);
+    let bytes = content(1, 8 * MIB);
+    let blob = BlobRef::of(&bytes);
+    mesh.fake(3, holder(&mesh, &bytes, 7 * MIB as u64)).await;
+    assert!(host.blobs.fetch(&owner.ticket(&host, blob), blob, &[id(3)]).await.is_err());
+    flip_bit(&host.dir.join(format!("1/{}-{}.part", blob.hash, blob.size)), 0);
+
+    let host = mesh.start(2).await;
+    owner.put(&bytes);
+    assert_eq!(on_disk(&host.fetch(&owner, blob).await.unwrap()), blob);
+    assert!(owner.metrics.sent_bytes.get() < blob.size, "at most one window of 4 MiB and the last MiB were missing");
+}
+
+#[tokio::test]
+async fn holder_rebuilds_a_damaged_outboard_and_drops_damaged_content() {
+    let mut mesh = Mesh::new();
+    let (owner, host, next) = (mesh.start(1).await, mesh.start(2).await, mesh.start(3).await);
+    let original = owner.blobs.put(owner.id, &content(1, MIB)).unwrap();
+    let blob = original.blob();
+    flip_bit(&original.path().with_extension("obao"), 0);
+    let copy = host.fetch(&owner, blob).await.unwrap();
+
+    flip_bit(copy.path(), 0);
+    assert!(!host.blobs.verify(&copy));
+    assert_eq!(on_disk(&host.fetch(&owner, blob).await.unwrap()), blob);
+
+    flip_bit(original.path(), 500_000);
+    assert!(next.fetch(&owner, blob).await.is_err() && owner.blobs.get(owner.id, &blob).is_none());
+    assert_eq!(on_disk(&next.blobs.fetch(&owner.ticket(&next, blob), blob, &[host.id]).await.unwrap()), blob);
+}
+
+/// A relay closes a circuit after 64 MiB.
+#[tokio::test(flavor = "multi_thread")]
+async fn download_continues_across_relay_circuits() {
+    let mut mesh = Mesh::new();
+    let relay = mesh.connect(1, |config| config.is_relay = true).await;
+    let address = format!("{}/p2p/{}", relay.listen_addresses()[0], relay.local_peer_id());
+    let mut nodes = Vec::new();
+    for number in [2, 3] {
+        let behind_nat =
+            |config: &mut Config| (config.listen, config.bootstrap) = (vec![], vec![address.parse().unwrap()]);
+        let control = mesh.connect(number, behind_nat).await;
+        control.listen_at_relays(true).unwrap();
+        eventually(|| control.is_listening_at_relay()).await;
+        nodes.push(mesh.serve(number, control, |_| {}));
+    }
+    let blob = nodes[0].put(&content(1, 140 * MIB));
+    assert_eq!(on_disk(&nodes[1].fetch(&nodes[0], blob).await.unwrap()), blob);
+    assert!(mesh.running[&3].0.peer(&mesh.running[&2].0.local_peer_id()).is_none_or(|peer| peer.is_relayed()));
+}

@@ -1,0 +1,101 @@
+//! Tickets: signed capabilities to read blobs.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use hashlink::LruCache;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::keys::{SecretKey, Signature, verify};
+use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
+use mesh30k_runtime::clock;
+use mesh30k_runtime::roster::SharedRoster;
+use serde::{Deserialize, Serialize};
+
+use crate::blocking::locked;
+
+/// The grantee of a ticket that every registered node may use. Real node ids start at 1.
+pub(crate) const ANY_NODE: NodeId = NodeId(0);
+/// How long a ticket is still accepted after its expiry, to allow for clock skew.
+const SKEW_MS: u64 = 60_000;
+/// Number of tickets whose signature check is cached. A download sends its ticket with every request.
+const CHECKED_MAX: usize = 256;
+
+/// An owner's permission for one node to read some of its blobs from any node that holds them.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct Ticket {
+    /// The node that signed the ticket with its host key.
+    pub owner: NodeId,
+    /// The node that may read.
+    pub grantee: NodeId,
+    /// The hash of a directory also covers its files.
+    pub blobs: Vec<Hash>,
+    pub expires: TimeMs,
+    signature: Signature,
+}
+
+impl Ticket {
+    /// Returns whether the ticket names `reader` and `hash`. Does not check the signature or the expiry.
+    pub(crate) fn names(&self, reader: NodeId, hash: &Hash) -> bool {
+        [reader, ANY_NODE].contains(&self.grantee)
+            && [*hash, file_only(hash)].iter().any(|name| self.blobs.contains(name))
+    }
+
+    pub(crate) const fn is_expired(&self, now_ms: u64) -> bool {
+        now_ms > self.expires.0.saturating_add(SKEW_MS)
+    }
+}
+
+/// Returns the entry of [`Ticket::blobs`] that covers one file and nothing else. A file from a third party could
+/// otherwise pose as a directory, and list other blobs of the owner.
+pub(crate) fn file_only(hash: &Hash) -> Hash {
+    Hash::derive("mesh30k ticket file v1", &[hash.as_bytes()])
+}
+
+/// Signs this node's tickets and verifies those of other nodes.
+pub(crate) struct Tickets {
+    me: NodeId,
+    context: ChainContext,
+    key: Arc<dyn Fn() -> Arc<SecretKey> + Send + Sync>,
+    roster: SharedRoster,
+    checked: Mutex<LruCache<Hash, ()>>,
+}
+
+impl Tickets {
+    pub(crate) fn new(
+        me: NodeId,
+        context: ChainContext,
+        key: Arc<dyn Fn() -> Arc<SecretKey> + Send + Sync>,
+        roster: SharedRoster,
+    ) -> Self {
+        Self { me, context, key, roster, checked: Mutex::new(LruCache::new(CHECKED_MAX)) }
+    }
+
+    pub(crate) fn sign(&self, grantee: NodeId, blobs: &[Hash], valid: Duration) -> Ticket {
+        let expires = TimeMs(clock::wall_ms().saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX)));
+        let signature = (self.key)().sign(self.signing_hash(self.me, grantee, blobs, expires).as_bytes());
+        Ticket { owner: self.me, grantee, blobs: blobs.to_vec(), expires, signature }
+    }
+
+    /// Returns whether the ticket is signed with its owner's current host key.
+    pub(crate) fn is_authentic(&self, ticket: &Ticket) -> bool {
+        let Some(key) = self.roster.load().nodes.get(&ticket.owner).map(|node| node.record.host_key) else {
+            return false;
+        };
+        let hash = self.signing_hash(ticket.owner, ticket.grantee, &ticket.blobs, ticket.expires);
+        let check = Hash::of(&encode(&(hash, key, ticket.signature)));
+        if locked(&self.checked).get(&check).is_some() {
+            return true;
+        }
+        let is_valid = verify(&key, hash.as_bytes(), &ticket.signature);
+        if is_valid {
+            locked(&self.checked).insert(check, ());
+        }
+        is_valid
+    }
+
+    fn signing_hash(&self, owner: NodeId, grantee: NodeId, blobs: &[Hash], expires: TimeMs) -> Hash {
+        Hash::derive("mesh30k blob ticket v1", &[&encode(&self.context), &encode(&(owner, grantee, blobs, expires))])
+    }
+}

@@ -1,0 +1,122 @@
+//! Runs one download: sends the requests that the plan selects, and writes the verified responses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::clock;
+
+use super::Transfer;
+use super::link::{Grant, Link};
+use super::plan::{Outcome, POLL_MS, Plan};
+use crate::error::BlobError;
+use crate::store::{Partial, Verified};
+use crate::wire::{Claim, Request, Response};
+
+const LOCATE_RETRY: Duration = Duration::from_millis(100);
+
+enum Event {
+    Located(Result<Vec<NodeId>, String>),
+    Granted(NodeId, Grant),
+    Answered(NodeId, Range<u64>, Result<Outcome, BlobError>),
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Download<'a> {
+    pub(super) transfer: &'a Transfer,
+    pub(super) claim: &'a Claim,
+    pub(super) partial: &'a Arc<Partial>,
+}
+
+impl Download<'_> {
+    /// Downloads the missing blocks from `holders`, the owner, and the holders that the owner names.
+    pub(super) async fn run(self, holders: &[NodeId]) -> Result<(), BlobError> {
+        let (Claim { ticket, blob, .. }, store) = (self.claim, &self.transfer.store);
+        let stall_ms = self.transfer.stall_timeout.as_millis() as u64;
+        let mut plan = Plan::new(clock::monotonic().0, blob.size, &self.partial.present(), ticket.owner, stall_ms);
+        plan.add_holders(holders.iter().copied().chain([ticket.owner]).filter(|node| *node != store.me));
+        let result = self.follow(&mut plan).await;
+        for (node, reason) in plan.dropped() {
+            tracing::debug!(blob = %blob.hash.short(), %node, reason, "dropped a holder");
+            store.metrics.count_drop("holder");
+        }
+        result
+    }
+
+    async fn follow(self, plan: &mut Plan) -> Result<(), BlobError> {
+        let mut events: FuturesUnordered<BoxFuture<'_, Event>> = FuturesUnordered::new();
+        let (mut links, mut waiting) = (BTreeMap::<NodeId, Arc<Link>>::new(), BTreeSet::new());
+        if plan.start_locating() {
+            events.push(self.locate().map(Event::Located).boxed());
+        }
+        while !plan.is_complete() {
+            if plan.has_failed() {
+                let reasons: Vec<_> = plan.dropped().iter().map(|(node, why)| format!("node {node}: {why}")).collect();
+                return Err(BlobError::Unavailable { hash: self.claim.blob.hash, reasons: reasons.join("; ") });
+            }
+            for node in plan.ready(clock::monotonic().0).into_iter().filter(|node| waiting.insert(*node)) {
+                let link = Arc::clone(links.entry(node).or_insert_with(|| self.transfer.link(node)));
+                events.push(link.acquire(self.claim.blob.size).map(move |grant| Event::Granted(node, grant)).boxed());
+            }
+            let event = tokio::select! {
+                Some(event) = events.next() => event,
+                () = tokio::time::sleep(Duration::from_millis(POLL_MS)) => continue,
+            };
+            let now_ms = clock::monotonic().0;
+            match event {
+                Event::Located(holders) => plan.on_located(holders),
+                Event::Answered(node, range, outcome) => plan.on_outcome(now_ms, node, &range, outcome?),
+                Event::Granted(node, grant) => {
+                    waiting.remove(&node);
+                    if let Some(range) = plan.request(now_ms, node, grant.bytes) {
+                        let read = self.read(node, range.clone(), grant);
+                        events.push(read.map(move |outcome| Event::Answered(node, range, outcome)).boxed());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the owner for other holders. Retries until the stall timeout, or the owner would send a whole extra copy.
+    async fn locate(self) -> Result<Vec<NodeId>, String> {
+        let (request, me) = (Request::Locate(self.claim.clone()), self.transfer.store.me);
+        let deadline = tokio::time::Instant::now() + self.transfer.stall_timeout;
+        loop {
+            match self.transfer.ask(self.claim.ticket.owner, &request).await {
+                Ok(Response::Holders(nodes)) => return Ok(nodes.into_iter().filter(|node| *node != me).collect()),
+                Ok(_) => return Ok(Vec::new()),
+                Err(reason) if tokio::time::Instant::now() >= deadline => return Err(reason),
+                Err(_) => tokio::time::sleep(LOCATE_RETRY).await,
+            }
+        }
+    }
+
+    /// Requests a range and writes it. Fails only if this node cannot write.
+    async fn read(self, node: NodeId, range: Range<u64>, grant: Grant) -> Result<Outcome, BlobError> {
+        let request = Request::Read { claim: self.claim.clone(), start: range.start, end: range.end };
+        let (sent_us, bytes) = (clock::monotonic_us(), range.end - range.start);
+        let (available, encoded) = match self.transfer.ask(node, &request).await {
+            Ok(Response::Data { available, encoded }) => (available, encoded),
+            Ok(Response::Pending { available }) => return Ok(Outcome::Pending { available }),
+            Ok(_) => return Ok(Outcome::Rejected("it does not have the blob, or does not accept the ticket")),
+            Err(reason) => return Ok(Outcome::Failed(reason)),
+        };
+        grant.on_response(bytes, clock::monotonic_us() - sent_us);
+        let (blob, partial) = (self.claim.blob, Arc::clone(self.partial));
+        let written = self.transfer.on_disk(move |store| {
+            let Some(verified) = Verified::decode(blob, range, &encoded) else {
+                return Ok(Outcome::Rejected("it sent data that does not match the hash"));
+            };
+            partial.write(&verified)?;
+            store.metrics.received_bytes.inc_by(bytes);
+            Ok(Outcome::Written { available })
+        });
+        written.await
+    }
+}

@@ -1,0 +1,167 @@
+//! Downloads from other nodes.
+//!
+//! `plan` decides which range to request from which holder, and `window` decides how much may be in flight. Both are
+//! free of I/O. `download` and `link` connect them to the network and the store.
+
+mod download;
+mod link;
+mod plan;
+mod window;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::NodeId;
+use mesh30k_p2p::{Control, RequestError};
+use mesh30k_runtime::roster::SharedRoster;
+use mesh30k_runtime::{clock, lanes};
+use mesh30k_types::blob::BlobRef;
+use tokio::sync::Semaphore;
+
+use self::download::Download;
+use self::link::Link;
+pub(crate) use self::plan::HOLDERS_MAX;
+use crate::blocking::{locked, on_pool};
+use crate::error::BlobError;
+use crate::store::{Lease, Store, quota_bytes};
+use crate::ticket::Ticket;
+use crate::wire::{Claim, Request, Response};
+
+/// Maximum size of all responses that have been requested but not yet written, in bytes.
+const IN_FLIGHT_BYTES_MAX: usize = 12 << 20;
+/// Maximum number of threads that write downloads.
+const WRITERS_MAX: usize = 4;
+
+/// The downloading side of the blob lane.
+pub(crate) struct Transfer {
+    pub(crate) store: Arc<Store>,
+    pub(crate) control: Control,
+    pub(crate) roster: SharedRoster,
+    stall_timeout: Duration,
+    links: Mutex<BTreeMap<NodeId, Weak<Link>>>,
+    memory: Arc<Semaphore>,
+    writers: Semaphore,
+}
+
+impl Transfer {
+    pub(crate) fn new(store: Arc<Store>, control: Control, roster: SharedRoster, stall_timeout: Duration) -> Self {
+        let (memory, writers) = (Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)), Semaphore::new(WRITERS_MAX));
+        Self { store, control, roster, stall_timeout, links: Mutex::default(), memory, writers }
+    }
+
+    /// Sends one request. An error describes the failure for the user.
+    pub(crate) async fn ask(&self, node: NodeId, request: &Request) -> Result<Response, String> {
+        let peer = self.roster.load().peer_of(node).ok_or("it is not registered")?;
+        match self.control.request(peer, lanes::BLOB, encode(request).into(), self.stall_timeout).await {
+            Ok(body) => borsh::from_slice(&body).map_err(|error| format!("its response is malformed: {error}")),
+            Err(RequestError::Timeout { after, .. }) => Err(format!("no response within {after:?}")),
+            Err(RequestError::Unreachable { .. }) => Err("it is unreachable".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Returns a lease on the claimed blob, and downloads the blob first if necessary.
+    ///
+    /// Only one caller downloads a blob at a time. The others wait and share its result, or take over if it is cancelled.
+    pub(crate) async fn fetch(&self, claim: Claim, holders: &[NodeId]) -> Result<Lease, BlobError> {
+        let (owner, blob, called_us) = (claim.ticket.owner, claim.blob, clock::monotonic_us());
+        if self.store.peek(owner, &blob).is_some_and(|lease| lease.is_complete()) {
+            let store = Arc::clone(&self.store);
+            if let Some(lease) = on_pool(move || Ok(store.get(owner, &blob))).await? {
+                return Ok(lease);
+            }
+        }
+        if blob == BlobRef::of(&[]) {
+            return self.on_disk(move |store| store.put(owner, &[])).await;
+        }
+        if blob.size == 0 || holders.iter().chain([&owner]).all(|node| *node == self.store.me) {
+            return Err(BlobError::Missing(blob.hash));
+        }
+        let lease = self.on_disk(move |store| store.reserve(owner, blob, blob.size)).await?;
+        let mut last_failure = lease.download().lock().await;
+        if lease.is_complete() {
+            return Ok(lease.renewed());
+        }
+        if let Some((_, error)) = last_failure.as_ref().filter(|(failed_us, _)| *failed_us >= called_us) {
+            return Err(error.clone());
+        }
+        let result = self.download(&lease, &claim, holders).await;
+        *last_failure = result.as_ref().err().map(|error| (clock::monotonic_us(), error.clone()));
+        result
+    }
+
+    async fn download(&self, lease: &Lease, claim: &Claim, holders: &[NodeId]) -> Result<Lease, BlobError> {
+        let (begun, finished) = (lease.clone(), lease.clone());
+        let partial = self.on_disk(move |_| Store::begin(&begun)).await?;
+        Download { transfer: self, claim, partial: &partial }.run(holders).await?;
+        self.on_disk(move |store| store.finish(&finished)).await
+    }
+
+    /// Fetches the files of a directory concurrently. Returns the leases of the directory and its files.
+    pub(crate) async fn fetch_files(
+        &self,
+        ticket: &Ticket,
+        root: Lease,
+        files: BTreeSet<BlobRef>,
+        holders: &[NodeId],
+    ) -> Result<Vec<Lease>, BlobError> {
+        let (store, owner, tree) = (Arc::clone(&self.store), ticket.owner, Some(root.blob()));
+        let (mut leases, mut missing) = (vec![root], Vec::new());
+        let (mut leases, missing) = on_pool(move || {
+            for file in files {
+                match store.get(owner, &file) {
+                    Some(lease) => leases.push(lease),
+                    None => missing.push(file),
+                }
+            }
+            Ok((leases, missing))
+        })
+        .await?;
+        let fetches =
+            stream::iter(missing).map(|blob| self.fetch(Claim { ticket: ticket.clone(), tree, blob }, holders));
+        leases.extend(fetches.buffer_unordered(window::REQUESTS_MAX).try_collect::<Vec<_>>().await?);
+        Ok(leases)
+    }
+
+    /// Fetches a file, or a directory with its files, unless it needs more than `limit_bytes` of the quota.
+    pub(crate) async fn fetch_all(
+        &self,
+        ticket: &Ticket,
+        blob: BlobRef,
+        holders: &[NodeId],
+        limit_bytes: u64,
+    ) -> Result<Vec<Lease>, BlobError> {
+        let fits = |files: &BTreeSet<BlobRef>| {
+            let bytes = files.iter().fold(quota_bytes(blob.size), |sum, it| sum.saturating_add(quota_bytes(it.size)));
+            if bytes <= limit_bytes { Ok(()) } else { Err(BlobError::Full { bytes, limit_bytes }) }
+        };
+        fits(&BTreeSet::new())?;
+        let root = self.fetch(Claim { ticket: ticket.clone(), tree: None, blob }, holders).await?;
+        let listed = root.clone();
+        let files = self.on_disk(move |store| store.files(&listed)).await?.unwrap_or_default();
+        fits(&files)?;
+        self.fetch_files(ticket, root, files, holders).await
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T, BlobError> + Send + 'static,
+    ) -> Result<T, BlobError> {
+        let (_turn, store) = (self.writers.acquire().await, Arc::clone(&self.store));
+        on_pool(move || work(&store)).await
+    }
+
+    /// Returns the flow control state for a peer. It lasts as long as any download uses that peer.
+    fn link(&self, node: NodeId) -> Arc<Link> {
+        let mut links = locked(&self.links);
+        links.get(&node).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let link = Arc::new(Link::new(Arc::clone(&self.memory)));
+            links.retain(|_, link| link.strong_count() > 0);
+            links.insert(node, Arc::downgrade(&link));
+            link
+        })
+    }
+}

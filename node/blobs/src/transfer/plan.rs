@@ -1,0 +1,242 @@
+//! The download scheduler: decides which range to request from which holder, without I/O.
+//!
+//! Every holder is asked for the first range that is still needed, so faster holders serve more. Because downloads
+//! proceed in order, a node that is still downloading can already serve a prefix.
+//!
+//! The owner is the *origin*. It names the nodes that started the same download earlier, and is then spared while they
+//! deliver. Simultaneous downloads thus form a pipeline, as in Hoplite (Zhuang et al., 2021), and the origin sends about
+//! one copy.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bao_tree::ByteRanges;
+use mesh30k_ledger::types::NodeId;
+
+use crate::store::BLOCK_BYTES;
+
+/// Maximum number of holders of one download, besides the origin.
+pub(crate) const HOLDERS_MAX: usize = 8;
+/// A blob of at most this many bytes is not worth a round trip to ask the origin for other holders.
+const SMALL_BYTES: u64 = 1 << 20;
+/// Delay before a holder that did not have a range yet is asked again.
+pub(super) const POLL_MS: u64 = 25;
+/// Longest delay before a holder is asked again after a failure.
+const BACKOFF_MS_MAX: u64 = 1_000;
+
+/// The result of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The range is verified and written. The holder has the first `available` bytes.
+    Written { available: u64 },
+    /// The holder does not have the range yet.
+    Pending { available: u64 },
+    /// The request failed for a reason that may pass, such as the end of a relay circuit.
+    Failed(String),
+    /// The holder denied the request or sent wrong data.
+    Rejected(&'static str),
+}
+
+#[derive(Debug)]
+struct Holder {
+    /// The open requests and the times at which they were sent.
+    requests: Vec<(Range<u64>, u64)>,
+    available: u64,
+    paused_until_ms: u64,
+    /// The time of the first request since the holder last delivered.
+    waiting_since_ms: Option<u64>,
+    /// Number of failures since the holder last answered.
+    failures: u32,
+}
+
+/// The state of one download. Times are monotonic milliseconds.
+#[derive(Debug)]
+pub(super) struct Plan {
+    size: u64,
+    missing: ByteRanges,
+    origin: NodeId,
+    holders: BTreeMap<NodeId, Holder>,
+    /// Each dropped holder, with the reason.
+    dropped: BTreeMap<NodeId, String>,
+    is_locating: bool,
+    /// The origin's speed, measured with its first response.
+    origin_bytes_per_ms: Option<u64>,
+    started_ms: u64,
+    written_bytes: u64,
+    stall_ms: u64,
+}
+
+impl Plan {
+    /// Creates a plan without holders. A holder that delivers nothing for `stall_ms` is dropped.
+    pub(super) fn new(now_ms: u64, size: u64, present: &ByteRanges, origin: NodeId, stall_ms: u64) -> Self {
+        Self {
+            size,
+            missing: &ByteRanges::from(0..size) - present,
+            origin,
+            holders: BTreeMap::new(),
+            dropped: BTreeMap::new(),
+            is_locating: false,
+            origin_bytes_per_ms: None,
+            started_ms: now_ms,
+            written_bytes: 0,
+            stall_ms,
+        }
+    }
+
+    pub(super) fn add_holders(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        for node in nodes {
+            let has_room = node == self.origin || self.others().count() < HOLDERS_MAX;
+            if has_room && !self.dropped.contains_key(&node) {
+                let available = self.size;
+                let holder =
+                    Holder { requests: vec![], available, paused_until_ms: 0, waiting_since_ms: None, failures: 0 };
+                self.holders.entry(node).or_insert(holder);
+            }
+        }
+    }
+
+    /// Returns whether to ask the origin for more holders. If so, the caller must call [`Self::on_located`] later.
+    pub(super) fn start_locating(&mut self) -> bool {
+        self.is_locating = self.size > SMALL_BYTES && self.holders.contains_key(&self.origin);
+        self.is_locating
+    }
+
+    pub(super) fn on_located(&mut self, holders: Result<Vec<NodeId>, String>) {
+        self.is_locating = false;
+        match holders {
+            Ok(holders) => self.add_holders(holders),
+            Err(reason) => self.drop_holder(self.origin, reason),
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
+    /// Returns whether every holder has been dropped.
+    pub(super) fn has_failed(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    pub(super) const fn dropped(&self) -> &BTreeMap<NodeId, String> {
+        &self.dropped
+    }
+
+    /// Returns the holders for which [`Self::request`] would return a range.
+    pub(super) fn ready(&self, now_ms: u64) -> Vec<NodeId> {
+        let Some(needed) = self.needed(now_ms) else { return Vec::new() };
+        self.holders.keys().copied().filter(|node| self.offer(now_ms, *node, &needed).is_some()).collect()
+    }
+
+    /// Assigns up to `bytes_max` to a holder. `bytes_max` must be a number of whole blocks, or the size of the blob.
+    pub(super) fn request(&mut self, now_ms: u64, node: NodeId, bytes_max: u64) -> Option<Range<u64>> {
+        let offer = self.offer(now_ms, node, &self.needed(now_ms)?)?;
+        let range = offer.start..offer.end.min(offer.start + bytes_max);
+        let holder = self.holders.get_mut(&node)?;
+        holder.requests.push((range.clone(), now_ms));
+        holder.waiting_since_ms.get_or_insert(now_ms);
+        Some(range)
+    }
+
+    pub(super) fn on_outcome(&mut self, now_ms: u64, node: NodeId, range: &Range<u64>, outcome: Outcome) {
+        let bytes = range.end - range.start;
+        if matches!(outcome, Outcome::Written { .. }) {
+            self.missing -= ByteRanges::from(range.clone());
+            self.written_bytes += bytes;
+        }
+        let Some(holder) = self.holders.get_mut(&node) else { return };
+        let sent_ms = holder.requests.extract_if(.., |(open, _)| open == range).next().map_or(now_ms, |(_, at)| at);
+        let whole_blocks = |bytes: u64| if bytes >= self.size { self.size } else { bytes / BLOCK_BYTES * BLOCK_BYTES };
+        let reason = match outcome {
+            Outcome::Written { available } => {
+                (holder.available, holder.failures, holder.waiting_since_ms) = (whole_blocks(available), 0, None);
+                if node == self.origin {
+                    self.origin_bytes_per_ms.get_or_insert(bytes / (now_ms - sent_ms).max(1));
+                }
+                return;
+            }
+            Outcome::Rejected(reason) => return self.drop_holder(node, reason.to_owned()),
+            Outcome::Pending { available } => {
+                (holder.available, holder.failures) = (whole_blocks(available), 0);
+                holder.paused_until_ms = now_ms + POLL_MS;
+                "its own download makes no progress".to_owned()
+            }
+            Outcome::Failed(reason) => {
+                // A lost connection fails all open requests at once. That counts as one failure.
+                if now_ms >= holder.paused_until_ms {
+                    holder.failures += 1;
+                    holder.paused_until_ms = now_ms + (POLL_MS << holder.failures.min(8)).min(BACKOFF_MS_MAX);
+                }
+                reason
+            }
+        };
+        if now_ms >= *holder.waiting_since_ms.get_or_insert(sent_ms) + self.stall_ms {
+            self.drop_holder(node, reason);
+        }
+    }
+
+    fn drop_holder(&mut self, node: NodeId, reason: String) {
+        self.holders.remove(&node);
+        self.dropped.insert(node, reason);
+    }
+
+    /// Returns the time after which a request is hedged: its range is also requested from another holder.
+    const fn late_ms(&self) -> u64 {
+        self.stall_ms / 5
+    }
+
+    fn is_late(&self, now_ms: u64, holder: &Holder) -> bool {
+        holder.requests.iter().any(|(_, sent_ms)| now_ms >= sent_ms + self.late_ms())
+    }
+
+    /// Returns the first missing range that is not about to arrive.
+    fn needed(&self, now_ms: u64) -> Option<Range<u64>> {
+        let mut needed = self.missing.clone();
+        for (range, sent_ms) in self.holders.values().flat_map(|holder| &holder.requests) {
+            if now_ms < sent_ms + self.late_ms() {
+                needed -= ByteRanges::from(range.clone());
+            }
+        }
+        needed.boundaries().first_chunk().map(|[start, end]| *start..*end)
+    }
+
+    /// Returns the start of `needed`, as far as a holder should be asked for it now.
+    fn offer(&self, now_ms: u64, node: NodeId, needed: &Range<u64>) -> Option<Range<u64>> {
+        let holder = self.holders.get(&node)?;
+        if now_ms < holder.paused_until_ms || self.is_late(now_ms, holder) {
+            return None;
+        }
+        let mut may_fill = needed.start < holder.available;
+        if node == self.origin && self.is_origin_spared(now_ms) {
+            if self.is_locating || self.origin_bytes_per_ms.is_some() {
+                return None;
+            }
+            may_fill = false;
+        }
+        if may_fill {
+            return Some(needed.start..needed.end.min(holder.available));
+        }
+        // A single block measures the origin's speed, or finds out how far another holder has come.
+        holder.requests.is_empty().then(|| needed.start..needed.end.min(needed.start + BLOCK_BYTES))
+    }
+
+    /// The origin is spared while another holder responds and the download keeps up with half the origin's speed.
+    fn is_origin_spared(&self, now_ms: u64) -> bool {
+        // A holder gets a moment to reconnect. On a fast network, the origin would otherwise send a whole copy meanwhile.
+        let has_failed = |holder: &Holder| {
+            holder.failures > 0
+                && holder.waiting_since_ms.is_some_and(|since_ms| now_ms >= since_ms + self.late_ms() / 4)
+        };
+        let is_healthy = |holder: &Holder| !has_failed(holder) && !self.is_late(now_ms, holder);
+        let elapsed_ms = now_ms.saturating_sub(self.started_ms + self.late_ms());
+        let is_behind = self.written_bytes < self.origin_bytes_per_ms.unwrap_or_default() * elapsed_ms / 2;
+        self.is_locating || (self.size > SMALL_BYTES && self.others().any(is_healthy) && !is_behind)
+    }
+
+    fn others(&self) -> impl Iterator<Item = &Holder> {
+        self.holders.iter().filter(|(node, _)| **node != self.origin).map(|(_, holder)| holder)
+    }
+}
+
+#[cfg(test)]
+mod tests;

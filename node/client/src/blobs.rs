@@ -1,0 +1,188 @@
+//! Uploads and downloads of blobs: files and directories that are named by their BLAKE3 hash.
+//!
+//! All methods need the owner token (see [`ApiClient::as_owner`]). They stream in constant memory and have no timeout.
+//! An upload is skipped if the node already has the blob, and a download is verified against the hash.
+//!
+//! The node keeps an upload for at least an hour, or until a task has used it. Pin a blob to keep it for longer.
+
+mod directory;
+mod download;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use mesh30k_api::blobs::{BlobFetch, BlobList, BlobPin, BlobRefs, BlobRow};
+use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_types::blob::BlobRef;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use ureq::{AsSendBody, SendBody};
+
+use self::directory::Directory;
+use crate::{ApiClient, ClientError};
+
+/// Maximum number of blobs per request that asks which ones the node lacks.
+const BATCH_MAX: usize = 10_000;
+
+impl ApiClient {
+    /// Stores `bytes` on the node.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable or has no room.
+    pub fn put_blob_bytes(&self, bytes: &[u8]) -> Result<BlobRef, ClientError> {
+        let blob = BlobRef::of(bytes);
+        if self.missing_blobs(vec![blob])?.is_empty() { Ok(blob) } else { self.upload(bytes) }
+    }
+
+    /// Stores everything that `reader` returns. The hash is not known in advance, so the upload is never skipped.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable or has no room, or if the reader fails.
+    pub fn put_blob_stream(&self, reader: &mut dyn Read) -> Result<BlobRef, ClientError> {
+        self.upload(SendBody::from_reader(reader))
+    }
+
+    /// Stores a file on the node. The file may also be a pipe.
+    ///
+    /// # Errors
+    /// Also fails if the file cannot be read, or changes during the upload.
+    pub fn put_blob_file(&self, path: &Path) -> Result<BlobRef, ClientError> {
+        let mut file = File::open(path).map_err(file_error(path))?;
+        let metadata = file.metadata().map_err(file_error(path))?;
+        if !metadata.is_file() && !metadata.is_dir() {
+            return self.put_blob_stream(&mut file);
+        }
+        let blob = hash_file(file).map_err(file_error(path))?;
+        self.put_files(&BTreeMap::from([(blob, path.to_owned())])).map(|()| blob)
+    }
+
+    /// Stores a directory with all its files, and returns the name of its listing.
+    ///
+    /// Permissions and times are not stored. A symbolic link is stored as a copy of its target.
+    ///
+    /// # Errors
+    /// Also fails for a special file, a name that is not UTF-8, and a link that leads out of the directory or in a cycle.
+    pub fn put_blob_directory(&self, path: &Path) -> Result<BlobRef, ClientError> {
+        let Directory { listing, files } = Directory::read(path)?;
+        self.put_files(&files)?;
+        self.put_blob_bytes(&listing)
+    }
+
+    /// Sends a GET request and returns the response body as a stream, or `None` for status 204.
+    ///
+    /// # Errors
+    /// Same as [`Self::get`].
+    pub fn get_stream(&self, path: &str) -> Result<Option<impl Read + Send + use<>>, ClientError> {
+        let request = self.authorized(self.agent.get(format!("{}{path}", self.base)));
+        match request.config().timeout_global(None).build().call() {
+            Ok(answer) if answer.status().is_success() => {
+                Ok((answer.status().as_u16() != 204).then(|| answer.into_body().into_reader()))
+            }
+            failure => self.bytes(path, failure).map(|_| None),
+        }
+    }
+
+    /// Lists pinned blobs and hosted replicas. With `all`, also lists recently used blobs that are not pinned.
+    ///
+    /// # Errors
+    /// Same as [`Self::get`].
+    pub fn blobs(&self, all: bool) -> Result<BlobList, ClientError> {
+        self.get(&format!("/v1/blobs?all={all}"))
+    }
+
+    /// Describes a blob that the node has. Here and below, `hash` may be abbreviated.
+    ///
+    /// # Errors
+    /// Fails with status 404 if the node does not have the blob.
+    pub fn blob(&self, hash: &str) -> Result<BlobRow, ClientError> {
+        self.get(&format!("/v1/blobs/{hash}"))
+    }
+
+    /// Returns the name of the blob with this hash, if the node has it or can restore it.
+    ///
+    /// # Errors
+    /// Same as [`Self::get`].
+    pub fn find_blob(&self, hash: &Hash) -> Result<Option<BlobRef>, ClientError> {
+        match self.blob(&hash.to_string()) {
+            Ok(row) if row.is_complete && row.replica_for.is_none() => Ok(Some(row.blob)),
+            Ok(_) => Ok(Some(self.fetch_blob(&hash.to_string(), None)?.blob)),
+            Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Makes the node fetch a file or directory that another node shares, unless it has it already. Waits for the result.
+    ///
+    /// # Errors
+    /// Fails if no node shares the blob, or if the download fails.
+    pub fn fetch_blob(&self, hash: &str, from: Option<NodeId>) -> Result<BlobRow, ClientError> {
+        self.post_without_timeout(&format!("/v1/blobs/{hash}/fetch"), &BlobFetch { from })
+    }
+
+    /// Pins a blob, or replaces the settings of its pin. The node makes the replicas in the background.
+    ///
+    /// # Errors
+    /// Fails if the node does not have the blob, or a setting exceeds its limit.
+    pub fn pin_blob(&self, hash: &str, pin: &BlobPin) -> Result<BlobRow, ClientError> {
+        self.post_without_timeout(&format!("/v1/blobs/{hash}/pin"), pin)
+    }
+
+    /// Removes a blob's pin and replicas.
+    ///
+    /// # Errors
+    /// Fails if the node does not have the blob.
+    pub fn unpin_blob(&self, hash: &str) -> Result<BlobRef, ClientError> {
+        self.post(&format!("/v1/blobs/{hash}/unpin"), &())
+    }
+
+    /// Deletes a blob and its replicas.
+    ///
+    /// # Errors
+    /// Fails if the node does not have the blob, or a task is using it.
+    pub fn remove_blob(&self, hash: &str) -> Result<BlobRef, ClientError> {
+        self.post(&format!("/v1/blobs/{hash}/remove"), &())
+    }
+
+    fn put_files(&self, files: &BTreeMap<BlobRef, PathBuf>) -> Result<(), ClientError> {
+        for batch in files.keys().copied().collect::<Vec<_>>().chunks(BATCH_MAX) {
+            for (blob, path) in self.missing_blobs(batch.to_vec())?.iter().filter_map(|blob| files.get_key_value(blob))
+            {
+                let mut content = File::open(path).map_err(file_error(path))?.take(blob.size);
+                if self.put_blob_stream(&mut content)? != *blob {
+                    return Err(file_error(path)("the file changed during the upload; try again"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn missing_blobs(&self, blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, ClientError> {
+        Ok(self.post_without_timeout::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs })?.blobs)
+    }
+
+    fn upload(&self, body: impl AsSendBody) -> Result<BlobRef, ClientError> {
+        let request = self.authorized(self.agent.post(format!("{}/v1/blobs", self.base)));
+        let request = request.content_type("application/octet-stream").config().timeout_global(None).build();
+        self.read("/v1/blobs", request.send(body))
+    }
+
+    /// Like [`Self::post`], for requests whose duration depends on the size of a blob.
+    fn post_without_timeout<B: Serialize, T: DeserializeOwned>(&self, path: &str, body: &B) -> Result<T, ClientError> {
+        let request = self.authorized(self.agent.post(format!("{}{path}", self.base)));
+        self.read(path, request.config().timeout_global(None).build().send_json(body))
+    }
+}
+
+fn hash_file(file: File) -> io::Result<BlobRef> {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update_reader(file)?;
+    Ok(BlobRef { hash: Hash(*hasher.finalize().as_bytes()), size: hasher.count() })
+}
+
+/// Returns a function that turns a reason into an error about `path`.
+fn file_error<E: Display>(path: &Path) -> impl FnOnce(E) -> ClientError {
+    move |reason| ClientError::File { path: path.to_owned(), reason: reason.to_string() }
+}

@@ -1,0 +1,91 @@
+//! Verified downloads from the node to a writer, a file or a directory.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _, Write};
+use std::path::Path;
+
+use mesh30k_api::blobs::BlobRow;
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError};
+
+use super::file_error;
+use crate::{ApiClient, ClientError};
+
+const BUFFER_BYTES: u64 = 256 << 10;
+
+impl ApiClient {
+    /// Writes a blob that the node has to `output`. Returns the writer's error, if any, as the inner result.
+    ///
+    /// # Errors
+    /// Fails if the content does not match the hash. Some of it may have been written by then.
+    pub fn read_blob(&self, blob: BlobRef, output: &mut dyn Write) -> Result<io::Result<()>, ClientError> {
+        let path = format!("/v1/blobs/{}/content", blob.hash);
+        let mut content = self.get_stream(&path)?.ok_or_else(|| self.unexpected(&path, "no content"))?;
+        let (mut hasher, mut buffer) = (blake3::Hasher::new(), vec![0; blob.size.clamp(1, BUFFER_BYTES) as usize]);
+        while hasher.count() <= blob.size {
+            let count = match content.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => {
+                    let reason = format!("{error}; the node stopped or found the blob damaged, so try again");
+                    return Err(self.unexpected(&path, &reason));
+                }
+            };
+            hasher.update(&buffer[..count]);
+            if let Err(error) = output.write_all(&buffer[..count]) {
+                return Ok(Err(error));
+            }
+        }
+        if hasher.finalize() != blob.hash.0 {
+            return Err(self.unexpected(&path, "the content does not match its hash"));
+        }
+        Ok(output.flush())
+    }
+
+    /// Saves a file or directory that the node has as `target`, which must not exist.
+    ///
+    /// The content is written to a new directory next to `target`, and is moved into place once it is verified. Nothing
+    /// is written through an existing file or symbolic link.
+    ///
+    /// # Errors
+    /// Fails if `target` exists or cannot be written, or like [`Self::read_blob`]. Leaves nothing behind.
+    pub fn save_blob(&self, row: &BlobRow, target: &Path) -> Result<(), ClientError> {
+        if target.symlink_metadata().is_ok() {
+            return Err(file_error(target)("already exists; remove it, or choose another name"));
+        }
+        let staging = target.with_file_name(format!(".mesh30k-{}-{}", row.blob.hash.short(), std::process::id()));
+        fs::create_dir(&staging).map_err(file_error(target))?;
+        let draft = staging.join("content");
+        let saved = if row.is_directory { self.save_tree(row.blob, &draft) } else { self.save_file(row.blob, &draft) };
+        let result =
+            saved.and_then(|written| written.and_then(|()| fs::rename(&draft, target)).map_err(file_error(target)));
+        // A failure to clean up must not hide the result.
+        let _ = fs::remove_dir_all(&staging);
+        result
+    }
+
+    fn save_file(&self, blob: BlobRef, path: &Path) -> Result<io::Result<()>, ClientError> {
+        match path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create_new(path)) {
+            Ok(mut file) => self.read_blob(blob, &mut file),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    /// Decoding the listing checks that none of its paths can leave `dir`.
+    fn save_tree(&self, root: BlobRef, dir: &Path) -> Result<io::Result<()>, ClientError> {
+        let invalid = |error: TreeError| self.unexpected("/v1/blobs", &error.to_string());
+        if root.size > TREE_BYTES_MAX as u64 {
+            return Err(invalid(TreeError::Malformed));
+        }
+        let mut listing = Vec::new();
+        let mut written = self.read_blob(root, &mut listing)?.and_then(|()| fs::create_dir(dir));
+        for (name, entry) in Tree::from_bytes(&listing).map_err(invalid)?.entries() {
+            written = match entry {
+                _ if written.is_err() => break,
+                TreeEntry::File(blob) => self.save_file(blob, &dir.join(name))?,
+                TreeEntry::Directory => fs::create_dir_all(dir.join(name)),
+            };
+        }
+        Ok(written)
+    }
+}

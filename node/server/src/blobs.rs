@@ -1,0 +1,184 @@
+//! Owner routes to store, read, pin and remove blobs. Content is streamed and has no size limit other than the quota.
+
+use aide::generate::GenContext;
+use aide::openapi::{self, MediaType, Operation, RequestBody};
+use aide::{OperationInput, OperationOutput};
+use axum::Json;
+use axum::body::BodyDataStream;
+use axum::extract::{FromRequest, Request, State};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use futures::StreamExt as _;
+use mesh30k_api::blobs::{BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs, BlobRow};
+use mesh30k_blobs::{BlobError, BlobInfo, Blobs, Lease, PinSettings};
+use mesh30k_types::blob::BlobRef;
+
+use super::bearer::Owner;
+use super::extract::{Body, Params, Segment};
+use super::ledger::blocking;
+use super::problem::ApiError;
+use super::routes::{Answers, Routes};
+use super::state::ApiState;
+
+const OCTET_STREAM: &str = "application/octet-stream";
+/// Maximum number of unpinned blobs in a list.
+const UNPINNED_MAX: usize = 1_000;
+/// After a failed upload, the node discards up to this much of the rest. Most clients read the error only after they
+/// have sent the whole body.
+const DISCARDED_BYTES_MAX: usize = 1 << 30;
+
+type Answer<T> = Result<Json<T>, ApiError>;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/blobs", list, "List pinned blobs and hosted replicas")
+        .post("/v1/blobs", upload, "Store the request body as a blob")
+        .post("/v1/blob-uploads", prepare, "Make room for an upload, and list the blobs that the node lacks")
+        .get("/v1/blobs/{hash}", show, "Get a blob's size and settings")
+        .get("/v1/blobs/{hash}/content", content, "Read a blob")
+        .post("/v1/blobs/{hash}/fetch", fetch, "Fetch a file or directory from other nodes, and wait for it")
+        .post("/v1/blobs/{hash}/pin", pin, "Pin a blob, and set its replicas and readers")
+        .post("/v1/blobs/{hash}/unpin", unpin, "Remove a blob's pin and replicas")
+        .post("/v1/blobs/{hash}/remove", remove, "Delete a blob and its replicas")
+}
+
+fn blobs(state: &ApiState) -> Result<Blobs, ApiError> {
+    Ok(state.member()?.blobs.clone())
+}
+
+async fn list(State(state): State<ApiState>, _: Owner, Params(query): Params<BlobQuery>) -> Answer<BlobList> {
+    let blobs = blobs(&state)?;
+    let (used_bytes, quota_bytes) = blobs.usage();
+    let infos = blocking(move || blobs.list(if query.all { UNPINNED_MAX } else { 0 })).await?;
+    Ok(Json(BlobList { blobs: infos.into_iter().map(row).collect(), used_bytes, quota_bytes }))
+}
+
+async fn upload(State(state): State<ApiState>, _: Owner, Upload(mut body): Upload) -> Answer<BlobRef> {
+    let (blobs, mut discarded) = (blobs(&state)?, 0);
+    let result = blobs.upload(&mut body).await;
+    while result.is_err()
+        && discarded < DISCARDED_BYTES_MAX
+        && let Some(Ok(bytes)) = body.next().await
+    {
+        discarded += bytes.len();
+    }
+    Ok(Json(result?))
+}
+
+async fn prepare(State(state): State<ApiState>, _: Owner, Body(wanted): Body<BlobRefs>) -> Answer<BlobRefs> {
+    let blobs = blobs(&state)?;
+    Ok(Json(BlobRefs { blobs: blobs.prepare_upload(wanted.blobs).await? }))
+}
+
+async fn show(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Answer<BlobRow> {
+    let blobs = blobs(&state)?;
+    Ok(Json(row(blocking(move || blobs.find(&hash)).await??)))
+}
+
+async fn content(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Result<Content, ApiError> {
+    let blobs = blobs(&state)?;
+    Ok(blocking(move || blobs.open(&hash).map(|lease| Content::new(&blobs, lease))).await??)
+}
+
+async fn fetch(
+    State(state): State<ApiState>,
+    _: Owner,
+    Segment(hash): Segment<String>,
+    Body(request): Body<BlobFetch>,
+) -> Answer<BlobRow> {
+    let blobs = blobs(&state)?;
+    Ok(Json(row(blobs.obtain(&hash, request.from).await?)))
+}
+
+async fn pin(
+    State(state): State<ApiState>,
+    _: Owner,
+    Segment(hash): Segment<String>,
+    Body(pin): Body<BlobPin>,
+) -> Answer<BlobRow> {
+    let (blobs, BlobPin { name, copies, is_public, allowed_nodes, allowed_accounts }) = (blobs(&state)?, pin);
+    let settings = PinSettings { name, copies, is_public, allowed_nodes, allowed_accounts };
+    Ok(Json(row(blocking(move || blobs.pin(&hash, settings)).await??)))
+}
+
+async fn unpin(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Answer<BlobRef> {
+    let blobs = blobs(&state)?;
+    Ok(Json(blobs.unpin(&hash).await?))
+}
+
+async fn remove(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Answer<BlobRef> {
+    let blobs = blobs(&state)?;
+    Ok(Json(blobs.remove(&hash).await?))
+}
+
+fn row(BlobInfo { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas }: BlobInfo) -> BlobRow {
+    let pin = pin.map(|PinSettings { name, copies, is_public, allowed_nodes, allowed_accounts }| BlobPin {
+        name,
+        copies,
+        is_public,
+        allowed_nodes,
+        allowed_accounts,
+    });
+    BlobRow { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas }
+}
+
+/// A request body of any size. Reading it as a stream bypasses the server's body limit.
+struct Upload(BodyDataStream);
+
+impl<S: Send + Sync> FromRequest<S> for Upload {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
+        Ok(Self(request.into_body().into_data_stream()))
+    }
+}
+
+impl OperationInput for Upload {
+    fn operation_input(context: &mut GenContext, operation: &mut Operation) {
+        let content = [(OCTET_STREAM.to_owned(), MediaType::default())].into();
+        aide::operation::set_body(context, operation, RequestBody { content, ..RequestBody::default() });
+    }
+}
+
+/// A response that streams a blob. If the blob turns out to be damaged, the response ends before its declared length.
+pub(super) struct Content(Response);
+
+impl Content {
+    pub(super) fn new(blobs: &Blobs, lease: Lease) -> Self {
+        let length = lease.blob().size.to_string();
+        let headers = [(header::CONTENT_TYPE, OCTET_STREAM.to_owned()), (header::CONTENT_LENGTH, length)];
+        Self((headers, axum::body::Body::from_stream(blobs.read(lease))).into_response())
+    }
+}
+
+impl IntoResponse for Content {
+    fn into_response(self) -> Response {
+        self.0
+    }
+}
+
+impl OperationOutput for Content {
+    type Inner = ();
+
+    fn inferred_responses(_: &mut GenContext, _: &mut Operation) -> Answers {
+        let response = openapi::Response {
+            description: "The content.".to_owned(),
+            content: [(OCTET_STREAM.to_owned(), MediaType::default())].into(),
+            ..openapi::Response::default()
+        };
+        vec![(Some(openapi::StatusCode::Code(200)), response)]
+    }
+}
+
+impl From<BlobError> for ApiError {
+    fn from(error: BlobError) -> Self {
+        let detail = error.to_string();
+        match error {
+            BlobError::Missing(_) | BlobError::NotFound(_) => Self::not_found(detail),
+            BlobError::Invalid(_) | BlobError::Tree(_) => Self::bad_request(detail),
+            BlobError::Full { .. } | BlobError::DiskFull | BlobError::InUse(_) => Self::conflict(detail),
+            BlobError::Unavailable { .. } | BlobError::BadTicket(_) => Self::unavailable(detail),
+            BlobError::Io(_) => Self::internal(&error),
+        }
+    }
+}

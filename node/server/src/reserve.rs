@@ -1,0 +1,38 @@
+//! The route that estimates the charges to reserve in an escrow, in addition to the price.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::reserve::ReserveAnswer;
+use mesh30k_ledger::query::needed_reserve;
+use mesh30k_ledger::types::{AccountId, Hash, Uftns};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::extract::Params;
+use super::problem::ApiError;
+use super::state::ApiState;
+
+/// Query parameters of [`reserve`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ReserveParams {
+    account: AccountId,
+    price_uftns: Uftns,
+    module: Hash,
+}
+
+/// Returns the amount to reserve in addition to the price of each part.
+pub(super) async fn reserve(
+    State(state): State<ApiState>,
+    Params(wanted): Params<ReserveParams>,
+) -> Result<Json<ReserveAnswer>, ApiError> {
+    let ReserveParams { account, price_uftns, module } = wanted;
+    let needed = state.ledger().read(|state| needed_reserve(state, &account, price_uftns, &module));
+    let needed = needed.map_err(|error| ApiError::internal(&error))?;
+    Ok(Json(ReserveAnswer {
+        needed_uftns: needed.total(),
+        premium_uftns: needed.premium,
+        royalty_uftns: needed.royalty,
+        carbon_uftns: needed.carbon,
+    }))
+}

@@ -1,0 +1,196 @@
+//! Task routes, as listed in [`mesh30k_api::tasks`].
+//!
+//! A task specification can name any of the node's blobs, escrows and mandates, so only the owner may submit or retry
+//! one. A spending token submits tasks through `/v1/calls`, and can then read and cancel them here.
+
+mod output;
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::tasks::{PartRow, ProofRow, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
+use mesh30k_runtime::supervise;
+use mesh30k_tasks::{Task, TaskError};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use self::output::OutputResponse;
+use super::bearer::{Caller, Owner};
+use super::extract::{Body, Params, Segment, Segments, Wait};
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+
+/// Maximum size of a task specification. It leaves 1.6 KiB for each of 10,000 parts; a part with a name, two arguments
+/// and a mount needs about 400 bytes.
+const SPEC_BYTES_MAX: usize = 16 << 20;
+/// Maximum time that a cancellation waits for the refund. It is shorter than the client's default timeout.
+const CANCEL_WAIT: Duration = Duration::from_secs(20);
+/// Maximum time that a request waits for the validators to check false receipts.
+const PROVE_WAIT: Duration = Duration::from_secs(300);
+
+type Answer<T> = Result<Json<T>, ApiError>;
+
+/// Query parameters of [`show`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ChangeParams {
+    /// Wait until the task's version is higher than this. Without it, the request does not wait.
+    after: Option<u64>,
+    /// Time to wait for a change, in milliseconds. Capped at one minute.
+    #[serde(default)]
+    wait_ms: u64,
+}
+
+/// Path parameters of [`part_output`].
+#[derive(Debug, Deserialize, JsonSchema)]
+struct PartPath {
+    id: String,
+    /// The part's index, from 0.
+    part: u32,
+}
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .post("/v1/tasks", submit, "Submit a task")
+        .get("/v1/tasks", list, "List tasks, newest first")
+        .get("/v1/tasks/{id}", show, "Get a task's status, or wait for it to change")
+        .get("/v1/tasks/{id}/parts", parts, "List a task's parts and their results")
+        .get("/v1/tasks/{id}/parts/{part}/output", part_output, "Download a part's output archive")
+        .get("/v1/tasks/{id}/timeline", timeline, "Get a task's timeline, oldest first")
+        .post("/v1/tasks/{id}/cancel", cancel, "Cancel a task and wait up to 20 seconds for the refund")
+        .post("/v1/tasks/{id}/retry", retry, "Run the unfinished parts of a failed or cancelled task")
+        .post(
+            "/v1/tasks/{id}/prove",
+            prove,
+            "Prove a task's false receipts, which discloses their jobs to the validators",
+        )
+}
+
+async fn submit(
+    State(state): State<ApiState>,
+    _: Owner,
+    Body(spec): Body<TaskSpec, SPEC_BYTES_MAX>,
+) -> Answer<TaskStatus> {
+    let tasks = state.member()?.tasks.clone();
+    let task = detached(async move { tasks.submit(spec, None).await }).await??;
+    Ok(Json(task.status()))
+}
+
+async fn list(State(state): State<ApiState>, caller: Caller) -> Answer<Vec<TaskStatus>> {
+    let tasks = state.member()?.tasks.list();
+    Ok(Json(tasks.iter().filter(|task| caller.may_see(task.token())).map(Task::status).collect()))
+}
+
+async fn show(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+    Params(ChangeParams { after, wait_ms }): Params<ChangeParams>,
+) -> Answer<TaskStatus> {
+    let task = find(&state, caller, &id)?;
+    if let Some(version) = after {
+        let _ = timeout(Wait { wait_ms }.duration(), task.changed(version)).await;
+    }
+    Ok(Json(task.status()))
+}
+
+async fn parts(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<Vec<PartRow>> {
+    Ok(Json(find(&state, caller, &id)?.parts()))
+}
+
+async fn part_output(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segments(PartPath { id, part }): Segments<PartPath>,
+    Params(wait): Params<Wait>,
+) -> Result<OutputResponse, ApiError> {
+    let task = find(&state, caller, &id)?;
+    let Ok(lease) = timeout(wait.duration(), task.output(part)).await else { return Ok(OutputResponse::Pending) };
+    OutputResponse::open(lease?).await
+}
+
+async fn timeline(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+) -> Answer<Vec<TimelineEntry>> {
+    Ok(Json(find(&state, caller, &id)?.timeline()))
+}
+
+/// If the refund takes longer than [`CANCEL_WAIT`], it continues in the background, and `is_settled` is false.
+async fn cancel(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<TaskStatus> {
+    let task = find(&state, caller, &id)?;
+    let cancelled = task.clone();
+    let status = timeout(CANCEL_WAIT, detached(async move { cancelled.cancel().await })).await;
+    status.unwrap_or_else(|_| Ok(task.status())).map(Json)
+}
+
+async fn retry(
+    State(state): State<ApiState>,
+    _: Owner,
+    Segment(id): Segment<String>,
+    Body(request): Body<RetryRequest>,
+) -> Answer<TaskStatus> {
+    Ok(Json(find(&state, Caller::Owner, &id)?.retry(request).await?))
+}
+
+async fn prove(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<Vec<ProofRow>> {
+    let task = find(&state, Caller::Owner, &id)?;
+    let rows = timeout(PROVE_WAIT, detached(async move { task.prove().await })).await.map_err(|_| {
+        ApiError::unavailable(format!(
+            "the proofs did not finish within {} s, and continue in the background; check `mesh30k status` and try \
+             again",
+            PROVE_WAIT.as_secs()
+        ))
+    })?;
+    rows.map(Json)
+}
+
+/// Returns the task whose id starts with `prefix`. A spending token gets the same error for another client's task as
+/// for an unknown id.
+pub(super) fn find(state: &ApiState, caller: Caller, prefix: &str) -> Result<Task, ApiError> {
+    match (state.member()?.tasks.find(prefix), caller) {
+        (Ok(task), _) if caller.may_see(task.token()) => Ok(task),
+        (Err(error), Caller::Owner) => Err(error.into()),
+        _ => Err(ApiError::not_found(format!("this token has no task with the id `{prefix:.80}`"))),
+    }
+}
+
+/// Runs `work` to completion even if the client disconnects, which drops the request's future.
+pub(super) async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T, ApiError> {
+    supervise::spawn("api-task", work).await.map_err(|_| ApiError::broken())
+}
+
+impl From<TaskError> for ApiError {
+    fn from(error: TaskError) -> Self {
+        let detail = error.to_string();
+        match error {
+            TaskError::Invalid(_) => Self::bad_request(detail),
+            TaskError::NotFound(_) => Self::not_found(detail),
+            TaskError::Conflict(_) => Self::conflict(detail),
+            TaskError::Funds(_) => Self::refused(detail),
+            TaskError::Token(error) => error.into(),
+            TaskError::Unavailable(_) => Self::unavailable(detail),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
+    use mesh30k_types::blob::BlobRef;
+    use mesh30k_types::job::Mount;
+
+    use super::*;
+
+    #[test]
+    fn largest_task_fits_with_longest_file_names() {
+        let (name, blob) = ("n".repeat(255), BlobRef { size: u64::MAX, ..BlobRef::of(b"") });
+        let args = vec![format!("/in/{name}"), format!("/out/{name}")];
+        let part = PartSpec { name, stdin: blob, args, mounts: vec![Mount { path: "/in".to_owned(), tree: blob }] };
+        assert!(serde_json::to_vec(&part).unwrap().len() * PARTS_MAX < SPEC_BYTES_MAX);
+    }
+}

@@ -1,0 +1,108 @@
+//! The allowlist of an attached agent: who may give it work, through a task, an event or a council.
+
+use std::fmt;
+use std::str::FromStr;
+
+use mesh30k_ledger::types::{AccountId, AddressError};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The callers that an agent accepts. The account of the agent's node is always accepted, even by an empty list. The
+/// default accepts anyone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AllowList(pub Vec<Caller>);
+
+/// One entry of an allowlist: `anyone`, `owner` or an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(extend("pattern" = "^(anyone|owner|ftns1[02-9ac-hj-np-z]{38})$"))]
+pub enum Caller {
+    Anyone,
+    /// The account of the agent's node.
+    Owner,
+    Account(AccountId),
+}
+
+/// The text is not a valid [`Caller`].
+#[derive(Debug, thiserror::Error)]
+#[error("expected `anyone`, `owner` or an account: {0}")]
+pub struct CallerError(AddressError);
+
+impl AllowList {
+    /// Returns whether `caller` may call an agent whose node has the account `owner`.
+    #[must_use]
+    pub fn allows(&self, owner: &AccountId, caller: &AccountId) -> bool {
+        caller == owner || self.0.contains(&Caller::Anyone) || self.0.contains(&Caller::Account(*caller))
+    }
+}
+
+impl Default for AllowList {
+    fn default() -> Self {
+        Self(vec![Caller::Anyone])
+    }
+}
+
+/// Formats who is accepted in effect: `anyone`, or `owner` followed by the listed accounts.
+impl fmt::Display for AllowList {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.contains(&Caller::Anyone) {
+            return write!(formatter, "{}", Caller::Anyone);
+        }
+        write!(formatter, "{}", Caller::Owner)?;
+        self.0.iter().filter(|caller| **caller != Caller::Owner).try_for_each(|caller| write!(formatter, ", {caller}"))
+    }
+}
+
+impl FromStr for Caller {
+    type Err = CallerError;
+
+    fn from_str(text: &str) -> Result<Self, CallerError> {
+        match text {
+            "anyone" => Ok(Self::Anyone),
+            "owner" => Ok(Self::Owner),
+            account => account.parse().map(Self::Account).map_err(CallerError),
+        }
+    }
+}
+
+impl TryFrom<String> for Caller {
+    type Error = CallerError;
+
+    fn try_from(text: String) -> Result<Self, CallerError> {
+        text.parse()
+    }
+}
+
+impl From<Caller> for String {
+    fn from(caller: Caller) -> Self {
+        caller.to_string()
+    }
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Anyone => formatter.write_str("anyone"),
+            Self::Owner => formatter.write_str("owner"),
+            Self::Account(account) => write!(formatter, "{account}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_accepts_its_entries_and_the_owner() {
+        let accounts @ [owner, friend, _] = [1, 2, 3].map(|byte| AccountId([byte; 20]));
+        let accepted = |entries: &[&str]| {
+            let list = AllowList(entries.iter().map(|entry| entry.parse().unwrap()).collect());
+            accounts.map(|caller| list.allows(&owner, &caller))
+        };
+        assert_eq!([accepted(&[]), accepted(&["owner"])], [[true, false, false]; 2]);
+        assert_eq!(accepted(&[friend.to_string().as_str()]), [true, true, false]);
+        assert_eq!(accepted(&["owner", "anyone"]), [true; 3]);
+        assert!("everyone".parse::<Caller>().is_err());
+    }
+}

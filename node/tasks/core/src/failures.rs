@@ -1,0 +1,120 @@
+//! The failed attempts of a task, and which candidates its parts may still try.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::schedule::CandidateId;
+
+/// Maximum number of failed runs of one part.
+const RUNS_MAX: u32 = 5;
+/// Maximum number of failed runs of one part on one candidate.
+const RUNS_PER_CANDIDATE_MAX: u32 = 3;
+
+/// The kind of a failed attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The candidate was busy or unreachable. The part may try it again as often as it likes.
+    Transient,
+    /// The run failed. The part prefers other candidates from now on.
+    Failed,
+    /// The candidate will not do this task's work, or must not.
+    Declined,
+}
+
+/// The failed attempts of a task since it started or was last retried.
+#[derive(Clone, Debug, Default)]
+pub struct Failures {
+    declined: BTreeSet<CandidateId>,
+    parts: BTreeMap<u32, PartFailures>,
+    last: Option<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct PartFailures {
+    runs: u32,
+    /// The number of failed runs on each candidate that the part has tried.
+    tried: BTreeMap<CandidateId, u32>,
+}
+
+impl Failures {
+    /// Records a failed attempt.
+    ///
+    /// # Errors
+    /// Returns the reason why the task fails if the part has failed too often.
+    pub fn on_failure(&mut self, part: u32, on: CandidateId, failure: Failure, reason: String) -> Result<(), String> {
+        let runs = self.parts.entry(part).or_default().tried.entry(on).or_default();
+        self.last = Some(reason);
+        match failure {
+            Failure::Transient => Ok(()),
+            Failure::Declined => {
+                self.declined.insert(on);
+                Ok(())
+            }
+            Failure::Failed => {
+                *runs = runs.saturating_add(1);
+                self.count_run(part)
+            }
+        }
+    }
+
+    /// Returns whether a part may run on a candidate.
+    #[must_use]
+    pub fn allows(&self, part: u32, on: CandidateId) -> bool {
+        !self.declined.contains(&on) && self.runs(part, on).unwrap_or(0) < RUNS_PER_CANDIDATE_MAX
+    }
+
+    /// Returns whether no run of a part has failed on a candidate.
+    #[must_use]
+    pub fn is_untried(&self, part: u32, on: CandidateId) -> bool {
+        self.runs(part, on).unwrap_or(0) == 0
+    }
+
+    /// Returns whether a part has only had transient failures on a candidate. Another attempt there is not news.
+    #[must_use]
+    pub fn is_repeating(&self, part: u32, on: CandidateId) -> bool {
+        self.runs(part, on) == Some(0)
+    }
+
+    /// Returns whether any attempt of a part has failed.
+    #[must_use]
+    pub fn has_failed(&self, part: u32) -> bool {
+        self.parts.contains_key(&part)
+    }
+
+    /// Returns the reason for the latest failure.
+    #[must_use]
+    pub const fn last(&self) -> Option<&String> {
+        self.last.as_ref()
+    }
+
+    fn runs(&self, part: u32, on: CandidateId) -> Option<u32> {
+        self.parts.get(&part)?.tried.get(&on).copied()
+    }
+
+    fn count_run(&mut self, part: u32) -> Result<(), String> {
+        let runs = &mut self.parts.entry(part).or_default().runs;
+        *runs = runs.saturating_add(1);
+        let last = self.last.as_deref().unwrap_or_default();
+        if *runs < RUNS_MAX { Ok(()) } else { Err(format!("part {part} failed {RUNS_MAX} times; last error: {last}")) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn only_failed_runs_use_up_a_parts_attempts() {
+        let (mut failures, on) = (Failures::default(), |host| CandidateId { host: NodeId(host), agent: None });
+        for host in 0..100 {
+            assert_eq!(failures.on_failure(0, on(1), Failure::Transient, String::new()), Ok(()));
+            assert_eq!(failures.on_failure(0, on(100 + host), Failure::Declined, String::new()), Ok(()));
+        }
+        assert!(failures.allows(0, on(1)) && !failures.allows(7, on(100)));
+        let outcomes =
+            [1, 1, 1, 2, 2].map(|host| failures.on_failure(0, on(host), Failure::Failed, "crashed".to_owned()));
+        assert!(outcomes[..4].iter().all(Result::is_ok) && outcomes[4].as_ref().unwrap_err().contains("crashed"));
+        assert!(!failures.allows(0, on(1)) && failures.allows(1, on(1)));
+    }
+}

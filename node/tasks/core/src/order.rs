@@ -1,0 +1,242 @@
+//! Quotes, orders and prices: what a host and a requester agree on before a part runs.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::keys::{PublicKey, SecretKey, Signature, verify};
+use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
+use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::{Job, Mount};
+use mesh30k_types::skill::Skill;
+use serde::{Deserialize, Serialize};
+
+use crate::attached::Usage;
+
+/// The amount of fuel that a job's rate refers to.
+const FUEL_PER_RATE: u64 = 1_000_000_000;
+/// Fuel that is added to every job's bill, for starting its process and signing its receipt.
+const START_FUEL: u64 = 100_000_000;
+
+/// What a host is asked to do.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Work {
+    /// Run a job in the sandbox.
+    Job(Job),
+    /// Pass an input to an attached agent.
+    Call(AgentCall),
+}
+
+/// A call to an attached agent. The host checks the name and skill, because agent ids are reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct AgentCall {
+    pub agent: AgentId,
+    pub name: AgentName,
+    pub skill: Skill,
+    pub input: BlobRef,
+}
+
+/// A host's price for sandboxed jobs. The host accepts orders at this rate until the quote expires.
+///
+/// Attached agents need no quote, because their prices are in the host's signed heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Quote {
+    /// The price of 10^9 fuel.
+    pub rate: Uftns,
+    /// The expiry time, on the host's clock.
+    pub expires: TimeMs,
+}
+
+/// One part of an escrow. It can be released once, so it pays for at most one execution.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
+)]
+pub struct Slot {
+    pub escrow: EscrowId,
+    pub index: u32,
+}
+
+/// Identifies one run among a requester's runs on a host. Orders with the same id refer to the same run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct RunId {
+    pub task: Hash,
+    pub part: u32,
+    /// The result of [`Work::hash`].
+    pub work: Hash,
+}
+
+/// A requester's promise to pay for one run. A later order for the same run replaces the slot and the limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Order {
+    pub run: RunId,
+    /// The agent that signs the receipt.
+    pub agent: AgentId,
+    /// The price of 10^9 fuel, of 1,000 tokens or of one call, depending on the work.
+    pub rate: Uftns,
+    /// The highest price that the requester pays. The host pauses a job that reaches it.
+    pub limit: Uftns,
+    pub slot: Slot,
+}
+
+/// A message with its own signature domain.
+pub trait Signable: BorshSerialize {
+    /// Keeps a signature from being valid for another kind of message.
+    const DOMAIN: Domain;
+}
+
+impl Signable for Quote {
+    const DOMAIN: Domain = Domain::TaskQuote;
+}
+
+impl Signable for Order {
+    const DOMAIN: Domain = Domain::TaskOrder;
+}
+
+/// A message signed with a node's host key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Signed<T> {
+    pub message: T,
+    pub signature: Signature,
+}
+
+impl<T: Signable> Signed<T> {
+    /// Signs a message for one chain.
+    #[must_use]
+    pub fn new(message: T, context: &ChainContext, key: &SecretKey) -> Self {
+        let signature = key.sign(signing_hash(T::DOMAIN, context, &encode(&message)).as_bytes());
+        Self { message, signature }
+    }
+
+    /// Returns whether `key` signed the message for this chain.
+    #[must_use]
+    pub fn is_signed_by(&self, key: &PublicKey, context: &ChainContext) -> bool {
+        verify(key, signing_hash(T::DOMAIN, context, &encode(&self.message)).as_bytes(), &self.signature)
+    }
+}
+
+impl Work {
+    /// Returns the hash that a receipt carries as its `input`.
+    #[must_use]
+    pub fn hash(&self) -> Hash {
+        match self {
+            Self::Job(job) => job.hash(),
+            Self::Call(call) => Hash::derive("mesh30k agent call v1", &[&encode(call)]),
+        }
+    }
+
+    /// Returns the module hash that escrows and receipts carry.
+    #[must_use]
+    pub fn module(&self) -> Hash {
+        match self {
+            Self::Job(job) => job.module.hash,
+            Self::Call(call) => call.skill.module(),
+        }
+    }
+
+    /// Returns the capability that the escrow and the agent must have.
+    #[must_use]
+    pub const fn capability(&self) -> Capabilities {
+        match self {
+            Self::Job(_) => Capabilities::COMPUTE,
+            Self::Call(call) => call.skill.capability(),
+        }
+    }
+
+    /// Returns the blob that the program reads on stdin.
+    #[must_use]
+    pub const fn stdin(&self) -> BlobRef {
+        match self {
+            Self::Job(job) => job.stdin,
+            Self::Call(call) => call.input,
+        }
+    }
+
+    /// Returns the files that the work needs outside its mounts.
+    #[must_use]
+    pub fn files(&self) -> Vec<BlobRef> {
+        match self {
+            Self::Job(job) => vec![job.module, job.stdin],
+            Self::Call(call) => vec![call.input],
+        }
+    }
+
+    #[must_use]
+    pub fn mounts(&self) -> &[Mount] {
+        if let Self::Job(job) = self { &job.mounts } else { &[] }
+    }
+
+    /// Returns the price of a run that used `fuel`, or `usage` if the agent is a language model.
+    #[must_use]
+    pub fn price(&self, rate: Uftns, fuel: u64, usage: Option<Usage>) -> Uftns {
+        match self {
+            Self::Job(_) => job_price(rate, fuel),
+            Self::Call(call) => call_price(call.skill, rate, usage),
+        }
+    }
+}
+
+/// Returns the price of a job that used `fuel`, rounded up.
+#[must_use]
+pub fn job_price(rate: Uftns, fuel: u64) -> Uftns {
+    let billed = u128::from(fuel.saturating_add(START_FUEL));
+    Uftns(u64::try_from(billed.saturating_mul(rate.0.into()).div_ceil(FUEL_PER_RATE.into())).unwrap_or(u64::MAX))
+}
+
+/// Returns the price of a call to an attached agent. Language models are paid per 1,000 tokens, and others per call.
+#[must_use]
+pub fn call_price(skill: Skill, rate: Uftns, usage: Option<Usage>) -> Uftns {
+    match skill {
+        Skill::Infer => Uftns(usage.map_or(0, |usage| usage.cost_uftns(rate.0))),
+        Skill::Run | Skill::Review => rate,
+    }
+}
+
+/// Returns the most fuel that `limit` pays for.
+#[must_use]
+pub fn fuel_for(rate: Uftns, limit: Uftns) -> u64 {
+    let billed = u128::from(limit.0).saturating_mul(FUEL_PER_RATE.into()).checked_div(rate.0.into());
+    billed.and_then(|fuel| u64::try_from(fuel).ok()).map_or(u64::MAX, |fuel| fuel.saturating_sub(START_FUEL))
+}
+
+/// Converts the ledger's reference price, in uFTNS per 10^6 fuel, to a rate.
+#[must_use]
+pub const fn reference_rate(task_unit_price: u64) -> Uftns {
+    Uftns(task_unit_price.saturating_mul(1_000))
+}
+
+/// Returns the rate that a host quotes. It rises by a quarter of `base` for each job per slot, to at most twice `base`.
+#[must_use]
+pub fn rate_under_load(base: Uftns, jobs: u32, slots: u32) -> Uftns {
+    let surcharge = base.0.saturating_mul(jobs.into()).checked_div(u64::from(slots).saturating_mul(4));
+    Uftns(base.0.saturating_add(surcharge.unwrap_or(0).min(base.0)))
+}
+
+/// Returns the most energy that a receipt may state for a job, in millijoules: 1 J plus 30 J per 10^9 fuel.
+///
+/// This is about ten times what a desktop core uses. It stops a host from raising the requester's carbon charge.
+#[must_use]
+pub const fn job_energy_mj_max(fuel: u64) -> u64 {
+    fuel.div_ceil(1_000_000).saturating_mul(30).saturating_add(1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn limit_buys_exactly_the_fuel_that_it_pays_for(rate in 1..1_000_000_u64, fuel in 0..1_u64 << 50) {
+            let (rate, limit) = (Uftns(rate), job_price(Uftns(rate), fuel));
+            let bought = fuel_for(rate, limit);
+            prop_assert!(bought >= fuel);
+            prop_assert!(job_price(rate, bought) <= limit && job_price(rate, bought + 1) > limit);
+        }
+    }
+
+    #[test]
+    fn rate_rises_with_load_and_at_most_doubles() {
+        assert_eq!([0, 2, 4, 1_000].map(|jobs| rate_under_load(Uftns(1_000), jobs, 2).0), [1_000, 1_250, 1_500, 2_000]);
+    }
+}

@@ -1,0 +1,141 @@
+//! The entries of a task's journal.
+
+use std::collections::BTreeSet;
+
+use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
+use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, Hash, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::Job;
+use serde::{Deserialize, Serialize};
+
+use crate::attached::Usage;
+use crate::funds::EscrowSize;
+use crate::order::Slot;
+use crate::schedule::CandidateId;
+use crate::spec::{AgentQuery, Program, TaskSpec};
+use crate::status::{PartResult, Stage, TaskState};
+
+/// The first entry of a journal: the task, and what the node decided when it accepted the task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Submission {
+    pub spec: TaskSpec,
+    pub at: TimeMs,
+    /// The node that owns the task.
+    pub requester: NodeId,
+    pub payer: AccountId,
+    /// For an agent task: the query with its skill and pinned owner filled in.
+    pub agents: Option<AgentQuery>,
+    /// The highest rate that the task accepts from a host.
+    pub rate_max: Uftns,
+    pub max_cost: Uftns,
+    /// The spending token that submitted the task, and the amount that it was charged in advance.
+    pub token: Option<(Hash, Uftns)>,
+}
+
+impl Submission {
+    /// Returns the job of a part. Returns `None` if the part does not exist or the task is for an agent.
+    #[must_use]
+    pub fn job(&self, part: u32) -> Option<Job> {
+        let Program::Wasm(program) = &self.spec.program else { return None };
+        Some(program.job(self.spec.parts.get(part as usize)?))
+    }
+
+    /// Returns the module hash and the capability that the task's escrows carry.
+    #[must_use]
+    pub fn program(&self) -> (Hash, Capabilities) {
+        let skill = self.agents.and_then(|agents| agents.skill).unwrap_or_default();
+        match &self.spec.program {
+            Program::Wasm(program) => (program.module.hash, Capabilities::COMPUTE),
+            Program::Agent(_) => (skill.module(), skill.capability()),
+        }
+    }
+}
+
+/// A remote execution that the requester has stored and decided to pay for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accepted {
+    pub slot: Slot,
+    pub receipt: TaskReceipt,
+    pub usage: Option<Usage>,
+    /// The output archive in the requester's blob store. It is encrypted unless `is_verified` is set.
+    pub output: BlobRef,
+    /// True if the requester ran the part itself and got the same output and fuel.
+    pub is_verified: bool,
+}
+
+/// A change to a task. An event about a transaction is written before the transaction is submitted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Event {
+    /// A timeline entry that changes nothing else.
+    Note {
+        part: Option<u32>,
+        stage: Stage,
+        detail: String,
+    },
+    Placed {
+        part: u32,
+        on: CandidateId,
+        detail: String,
+    },
+    EscrowSigned {
+        id: EscrowId,
+        size: EscrowSize,
+    },
+    EscrowOpened {
+        id: EscrowId,
+    },
+    /// The client supplied an escrow, of which the slots in `released` were already paid.
+    EscrowSupplied {
+        id: EscrowId,
+        size: EscrowSize,
+        released: BTreeSet<u32>,
+    },
+    /// An escrow was refunded, or its transaction never executed.
+    EscrowClosed {
+        id: EscrowId,
+    },
+    FeePaid(Uftns),
+    Accepted {
+        part: u32,
+        execution: Box<Accepted>,
+    },
+    ReleaseSigned {
+        part: u32,
+        tx: TxId,
+    },
+    Paid {
+        part: u32,
+        tx: TxId,
+        cost: Uftns,
+    },
+    /// An accepted execution gave no result, so the part must run again.
+    Dropped {
+        part: u32,
+        reason: String,
+    },
+    Finished {
+        part: u32,
+        result: PartResult,
+    },
+    /// The requester's own run contradicted a receipt. `output` is the hash of the true output, if the run got that far.
+    Refuted {
+        part: u32,
+        receipt: Box<TaskReceipt>,
+        output: Option<Hash>,
+    },
+    /// A client asked to cancel the task. It ends once the payments in progress are complete.
+    Cancelling,
+    Ended {
+        state: TaskState,
+        reason: Option<String>,
+    },
+    /// The task has ended, and all its escrows are closed.
+    Settled,
+    /// Clients have read all outputs, so the blob store may evict them.
+    Read,
+    Retried {
+        max_cost: Option<Uftns>,
+        mandate: Option<Mandate>,
+    },
+}

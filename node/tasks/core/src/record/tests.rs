@@ -1,0 +1,128 @@
+use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
+use mesh30k_ledger::types::{AccountId, AgentId};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::output::Exit;
+use mesh30k_types::test_support::{context, key};
+
+use super::*;
+use crate::funds::{EscrowSize, Need, Step};
+use crate::order::Slot;
+use crate::spec::{AgentQuery, PartSpec, Program, TaskOptions, TaskSpec};
+use crate::status::PartRun;
+
+const AT: TimeMs = TimeMs(1);
+const ESCROW: Hash = Hash([9; 32]);
+const HOST: NodeId = NodeId(2);
+
+fn submission() -> Submission {
+    let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
+    let program = Program::Agent(AgentQuery::default());
+    let spec = TaskSpec {
+        id: Hash::ZERO,
+        label: String::new(),
+        program,
+        parts: vec![part; 3],
+        options: TaskOptions::default(),
+    };
+    let (payer, limit) = (AccountId([1; 20]), Uftns(1_000));
+    Submission {
+        spec,
+        at: AT,
+        requester: NodeId(1),
+        payer,
+        agents: None,
+        rate_max: limit,
+        max_cost: limit,
+        token: None,
+    }
+}
+
+fn receipt() -> TaskReceipt {
+    let report = TaskReport {
+        task: Hash::ZERO,
+        part: 0,
+        module: Hash::ZERO,
+        input: Hash::ZERO,
+        output: Hash::ZERO,
+        exit_code: 0,
+        fuel: 1,
+        price: Uftns(7),
+        wall_us: 1,
+        peak_memory_bytes: 1,
+        energy_mj: 1,
+        energy_method: EnergyMethod::Fuel,
+        intensity_mg_per_kwh: 1,
+        renewable_ppm: 0,
+        carbon_ug: 1,
+        host: HOST,
+        agent: AgentId(1),
+    };
+    report.sign(&context(), &key(1), &key(2))
+}
+
+/// Returns the events of a part that runs on `HOST` and is paid from the slot with the same index.
+fn paid_part(part: u32, is_verified: bool) -> [Event; 4] {
+    let (slot, output, tx) = (Slot { escrow: ESCROW, index: part }, BlobRef::of(b"out"), Hash([part as u8; 32]));
+    let run = PartRun {
+        host: HOST,
+        agent: None,
+        fuel: 1,
+        wall_us: 1,
+        energy_mj: 1,
+        energy_method: EnergyMethod::Fuel,
+        carbon_ug: 1,
+        usage: None,
+        cost_uftns: Uftns(7),
+        payment: Some(tx),
+        is_verified,
+    };
+    [
+        Event::Accepted {
+            part,
+            execution: Box::new(Accepted { slot, receipt: receipt(), usage: None, output, is_verified }),
+        },
+        Event::ReleaseSigned { part, tx },
+        Event::Paid { part, tx, cost: Uftns(7) },
+        Event::Finished { part, result: PartResult { output, exit: Exit::Code(0), run: Some(run) } },
+    ]
+}
+
+fn replay(events: impl IntoIterator<Item = Event>) -> TaskRecord {
+    let size = EscrowSize { amount: Uftns(10), reserve: Uftns(2), slots: 3 };
+    let opening = [Event::EscrowSigned { id: ESCROW, size }, Event::EscrowOpened { id: ESCROW }];
+    let mut record = TaskRecord::new(&submission());
+    opening.into_iter().chain(events).for_each(|event| record.apply(AT, event));
+    record
+}
+
+#[test]
+fn restart_at_any_point_neither_reruns_an_accepted_part_nor_reuses_its_slot() {
+    for written in 1..=4 {
+        let mut record = replay(paid_part(0, false).into_iter().take(written));
+        assert!(!record.waiting().contains(&0));
+        let need = Need { least: Uftns(1), wanted: Uftns(1) };
+        let step = record.funds.step(need, Uftns::ZERO, 2, |_| Uftns::ZERO, AT);
+        assert_eq!(step, Step::Take(Slot { escrow: ESCROW, index: 1 }, Uftns(10)));
+    }
+}
+
+#[test]
+fn repeated_payment_is_billed_once() {
+    let [accepted, signed, paid, _] = paid_part(0, false);
+    let bill = replay([accepted.clone(), accepted, signed, paid.clone(), paid]).bill();
+    assert_eq!((bill.paid_parts, bill.cost_uftns, bill.locked_uftns), (1, Uftns(7), Uftns(24)));
+}
+
+#[test]
+fn lie_discards_the_unverified_results_of_its_host() {
+    let lie = Event::Refuted { part: 2, receipt: Box::new(receipt()), output: None };
+    let events = [paid_part(0, true).as_slice(), &paid_part(1, false)].concat();
+    // The lie may be found before, during or after the payment of the other parts.
+    for at in 0..=events.len() {
+        let mut events = events.clone();
+        events.insert(at, lie.clone());
+        let record = replay(events);
+        let status = record.status(&submission(), 0);
+        assert_eq!((record.waiting(), status.parts_done, status.liars), (&BTreeSet::from([1, 2]), 1, vec![HOST]));
+    }
+}

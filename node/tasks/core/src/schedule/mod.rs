@@ -1,0 +1,236 @@
+//! Scheduling: which candidate runs the next part of a task, and when a straggler is hedged.
+//!
+//! The scheduler predicts each candidate's finish time from its queue, the bytes that it must fetch, whether it must
+//! compile the module, and how long parts have taken so far. Among the candidates that finish about equally early, it
+//! takes the cheapest and then the cleanest. Parts are assigned only when a candidate has room, so faster hosts get more.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use mesh30k_ledger::types::{AgentId, NodeId, SpanMs, TimeMs, Uftns};
+use serde::{Deserialize, Serialize};
+
+use crate::spec::Prefer;
+
+/// The assumed run time of a part until one has finished.
+const PART_MS_PRIOR: u64 = 1_000;
+/// The assumed transfer speed, 100 Mbit/s.
+const FETCH_BYTES_PER_MS: u64 = 12_500;
+/// The assumed compile speed. CPython's 26 MB take about ten seconds.
+const COMPILE_BYTES_PER_MS: u64 = 2_500;
+/// A part is a straggler once it has taken this many times as long as the slowest finished part.
+const STRAGGLER_FACTOR: u64 = 3;
+/// A part that has run for less than this is never a straggler.
+const STRAGGLER_MS_MIN: u64 = 2_000;
+
+/// A candidate that is busy or unreachable gets no part for this long.
+const PAUSE_MS: u64 = 250;
+/// A task waits this long for a preferred candidate that only refuses, and then also uses the next best.
+const PREFERENCE_WAIT_MS: u64 = 10_000;
+
+/// Identifies a candidate: a host's sandbox, or one attached agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CandidateId {
+    pub host: NodeId,
+    /// The attached agent, or `None` for the sandbox.
+    pub agent: Option<AgentId>,
+}
+
+/// What the scheduler knows about a candidate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub id: CandidateId,
+    /// True on the requester's own node, which fetches nothing and is free.
+    pub is_local: bool,
+    pub rate: Uftns,
+    /// The carbon intensity of the host's power, in milligrams of CO2e per kWh.
+    pub mg_per_kwh: u64,
+    /// Number of parts that the candidate runs at the same time.
+    pub slots: u32,
+    /// Number of parts that are running or waiting on the candidate, for all requesters.
+    pub queued: u32,
+    /// Bytes of the module and the shared mounts that the candidate must fetch.
+    pub fetch_bytes: u64,
+    /// Size of the module if the candidate must compile it, or 0.
+    pub compile_bytes: u64,
+    /// The measured round-trip time, or an attached agent's expected response time.
+    pub latency_ms: u64,
+}
+
+/// The scheduler's choice for one part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Placement {
+    pub candidate: Candidate,
+    /// The predicted time until the part has a result.
+    pub finish_ms: u64,
+    /// Number of candidates that were compared.
+    pub compared: usize,
+}
+
+/// The scheduler of one task.
+#[derive(Clone, Debug)]
+pub struct Scheduler {
+    prefer: Prefer,
+    candidates: Vec<Candidate>,
+    loads: BTreeMap<CandidateId, Load>,
+    /// The longest time that a finished part took.
+    slowest_ms: Option<u64>,
+}
+
+/// This task's use of one candidate.
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    running: u32,
+    /// Moving average of the run time of this task's parts.
+    part_ms: Option<u64>,
+    paused_until: TimeMs,
+    /// The first refusal since the candidate's last result.
+    refusing_since: Option<TimeMs>,
+}
+
+impl Scheduler {
+    /// Creates a scheduler without candidates.
+    #[must_use]
+    pub const fn new(prefer: Prefer) -> Self {
+        Self { prefer, candidates: Vec::new(), loads: BTreeMap::new(), slowest_ms: None }
+    }
+
+    /// Replaces the candidates.
+    pub fn set_candidates(&mut self, mut candidates: Vec<Candidate>) {
+        for candidate in &mut candidates {
+            // This task's own parts are counted separately, because they change between surveys.
+            candidate.queued = candidate.queued.saturating_sub(self.load(candidate).running);
+        }
+        self.candidates = candidates;
+    }
+
+    /// Returns the current candidates.
+    #[must_use]
+    pub fn candidates(&self) -> &[Candidate] {
+        &self.candidates
+    }
+
+    /// Chooses a candidate for a part with `input_bytes` of its own input, or returns `None` if the part should wait.
+    ///
+    /// `backlog` is the number of other parts that are waiting, and `is_allowed` excludes candidates for this part.
+    #[must_use]
+    pub fn choose(
+        &self,
+        input_bytes: u64,
+        backlog: usize,
+        is_allowed: impl Fn(CandidateId) -> bool,
+        now: TimeMs,
+    ) -> Option<Placement> {
+        let preferred = self.preferred(is_allowed, now);
+        let place = |candidate: &Candidate| Placement {
+            candidate: *candidate,
+            finish_ms: self.finish_ms(candidate, input_bytes, now),
+            compared: preferred.len(),
+        };
+        let ready = || preferred.iter().copied().filter(|candidate| self.load(candidate).paused_until <= now);
+        let best = ready().map(place).min_by_key(|placement| placement.finish_ms)?;
+        // A slower candidate is useful if it finishes one part before the best one could work through the backlog.
+        let rounds = (backlog as u64).checked_div(best.candidate.slots.into()).unwrap_or(0);
+        let useful_ms = nearly(best.finish_ms).saturating_add(self.part_ms(&best.candidate).saturating_mul(rounds));
+        // Each slot gets a second part, whose input is fetched while the first one runs.
+        let has_room = |candidate: &&Candidate| self.load(candidate).running < candidate.slots.saturating_mul(2);
+        let free = || ready().filter(has_room).map(place).filter(|placement| placement.finish_ms <= useful_ms);
+        let earliest_ms = free().map(|placement| placement.finish_ms).min()?;
+        free()
+            .filter(|placement| placement.finish_ms <= nearly(earliest_ms))
+            .min_by_key(|it| (it.candidate.rate, it.candidate.mg_per_kwh, it.finish_ms))
+    }
+
+    /// Records that a part was sent to a candidate.
+    pub fn on_started(&mut self, id: CandidateId) {
+        let load = self.loads.entry(id).or_default();
+        load.running = load.running.saturating_add(1);
+    }
+
+    /// Records that a part has left a candidate, with or without a result.
+    pub fn on_ended(&mut self, id: CandidateId) {
+        let load = self.loads.entry(id).or_default();
+        load.running = load.running.saturating_sub(1);
+    }
+
+    /// Records a result. The part ran for `run_ms`, and took `total_ms` including queueing, fetching and verification.
+    pub fn on_result(&mut self, id: CandidateId, run_ms: u64, total_ms: u64) {
+        let load = self.loads.entry(id).or_default();
+        load.part_ms = Some(load.part_ms.map_or(run_ms, |average| average.midpoint(run_ms)));
+        load.refusing_since = None;
+        self.slowest_ms = self.slowest_ms.max(Some(total_ms));
+    }
+
+    /// Records that a candidate was busy or unreachable. It gets no part for a moment.
+    pub fn on_refused(&mut self, id: CandidateId, now: TimeMs) {
+        let load = self.loads.entry(id).or_default();
+        load.paused_until = now.plus_ms(PAUSE_MS);
+        load.refusing_since.get_or_insert(now);
+    }
+
+    /// Returns whether a part that has taken `elapsed_ms` so far should also be started on a second candidate.
+    #[must_use]
+    pub fn is_straggler(&self, elapsed_ms: u64) -> bool {
+        self.slowest_ms.is_some_and(|ms| elapsed_ms > ms.saturating_mul(STRAGGLER_FACTOR).max(STRAGGLER_MS_MIN))
+    }
+
+    /// Returns the allowed candidates that are within a quarter of the best on the preferred criterion.
+    fn preferred(&self, is_allowed: impl Fn(CandidateId) -> bool, now: TimeMs) -> Vec<&Candidate> {
+        let measure = |candidate: &Candidate| match self.prefer {
+            Prefer::Fast => 0,
+            Prefer::Cheap => candidate.rate.0,
+            Prefer::Green => candidate.mg_per_kwh,
+        };
+        let mut allowed: Vec<_> = self.candidates.iter().filter(|candidate| is_allowed(candidate.id)).collect();
+        let is_working = |candidate: &&Candidate| {
+            self.load(candidate).refusing_since.is_none_or(|since| now.since_ms(since) < PREFERENCE_WAIT_MS)
+        };
+        let best = allowed.iter().copied().filter(is_working).map(measure).min().unwrap_or(u64::MAX);
+        allowed.retain(|candidate| measure(candidate) <= best.saturating_add(best / 4));
+        allowed
+    }
+
+    fn finish_ms(&self, candidate: &Candidate, input_bytes: u64, now: TimeMs) -> u64 {
+        let load = self.load(candidate);
+        let (fetch_bytes, compile_bytes) =
+            if load.part_ms.is_some() { (0, 0) } else { (candidate.fetch_bytes, candidate.compile_bytes) };
+        let fetch_ms =
+            if candidate.is_local { 0 } else { fetch_bytes.saturating_add(input_bytes) / FETCH_BYTES_PER_MS };
+        let ahead = candidate.queued.saturating_add(load.running).checked_div(candidate.slots).unwrap_or(0);
+        let run_ms = self.part_ms(candidate).saturating_mul(u64::from(ahead).saturating_add(1));
+        // A candidate that has refused for some time is expected to refuse for as long again.
+        let refusing_ms = load.refusing_since.map_or(0, |since| now.since_ms(since));
+        [candidate.latency_ms, refusing_ms, fetch_ms, compile_bytes / COMPILE_BYTES_PER_MS]
+            .into_iter()
+            .fold(run_ms, u64::saturating_add)
+    }
+
+    /// Returns the expected run time of a part. A candidate without a result is assumed to be as fast as the fastest.
+    fn part_ms(&self, candidate: &Candidate) -> u64 {
+        let fastest = || self.loads.values().filter_map(|load| load.part_ms).min();
+        self.load(candidate).part_ms.or_else(fastest).unwrap_or(PART_MS_PRIOR).max(1)
+    }
+
+    fn load(&self, candidate: &Candidate) -> Load {
+        self.loads.get(&candidate.id).copied().unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Placement {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Candidate { id, is_local, rate, mg_per_kwh, .. } = self.candidate;
+        write!(formatter, "on node {}", id.host)?;
+        id.agent.map_or(Ok(()), |agent| write!(formatter, ", agent {agent}"))?;
+        write!(formatter, ", best of {}: predicted finish in {}, ", self.compared, SpanMs(self.finish_ms))?;
+        if is_local { formatter.write_str("free") } else { write!(formatter, "rate {rate}") }?;
+        write!(formatter, ", {} g/kWh", mg_per_kwh / 1_000)
+    }
+}
+
+/// Returns the latest finish time that counts as equal to `finish_ms`. Predictions are not more accurate than this.
+const fn nearly(finish_ms: u64) -> u64 {
+    finish_ms.saturating_add(finish_ms / 10).saturating_add(5)
+}
+
+#[cfg(test)]
+mod tests;

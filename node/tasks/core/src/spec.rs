@@ -1,0 +1,214 @@
+//! The description of a task, as a client submits it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use mesh30k_ledger::features::escrow::Mandate;
+use mesh30k_ledger::features::purpose::Purpose;
+use mesh30k_ledger::types::{AccountId, EscrowId, Hash, NodeId, Uftns};
+use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
+use mesh30k_types::skill::Skill;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::attached::INPUT_BYTES_MAX;
+
+/// Maximum number of parts in a task.
+pub const PARTS_MAX: usize = 10_000;
+/// The spending limit of a task that sets none.
+pub const MAX_COST_DEFAULT: Uftns = Uftns::ftns(10);
+/// Maximum length of a label, a part's name or the output directory, in bytes.
+const TEXT_BYTES_MAX: usize = 4_096;
+
+/// A task: one program, run once for each part. All blobs must already be in the node's blob store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TaskSpec {
+    /// A random id chosen by the client. Submitting the same task again returns the first one.
+    pub id: Hash,
+    /// A short description for `mesh30k task list`, such as the module's file name.
+    pub label: String,
+    pub program: Program,
+    pub parts: Vec<PartSpec>,
+    #[serde(default)]
+    pub options: TaskOptions,
+}
+
+/// What a task runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Program {
+    /// A WASI preview 1 command in the sandbox.
+    Wasm(WasmProgram),
+    /// An attached program, model or person. Its results cannot be verified and are not cached.
+    Agent(AgentQuery),
+}
+
+/// A WASI command and the settings that all its parts share.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WasmProgram {
+    pub module: BlobRef,
+    /// The start of every part's command line, beginning with the program's name.
+    pub args: Vec<String>,
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+    #[serde(default)]
+    pub mounts: Vec<Mount>,
+    #[serde(default)]
+    pub limits: Limits,
+}
+
+/// Selects attached agents. A name without an owner is pinned to an owner when this node first uses it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AgentQuery {
+    pub skill: Option<Skill>,
+    pub name: Option<AgentName>,
+    /// The account of the agent's node: the second half of `name@account`.
+    pub owner: Option<AccountId>,
+}
+
+/// The input of one part.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PartSpec {
+    /// A name for messages, such as the input file's name. May be empty.
+    #[serde(default)]
+    pub name: String,
+    pub stdin: BlobRef,
+    /// Appended to the program's arguments. Must be empty for an agent.
+    #[serde(default)]
+    pub args: Vec<String>,
+    /// Appended to the program's mounts. Must be empty for an agent.
+    #[serde(default)]
+    pub mounts: Vec<Mount>,
+}
+
+/// Where a task runs, how it is verified and who pays.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct TaskOptions {
+    /// The nodes that may run parts. If empty, any node may. Parts that run on the requester's own node are free.
+    pub hosts: Vec<NodeId>,
+    pub verify: Verify,
+    pub prefer: Prefer,
+    /// The most that the task may spend, excluding transaction fees. The default is 10 FTNS.
+    pub max_cost_uftns: Option<Uftns>,
+    /// The task fails if it has not finished after this many milliseconds. The default is no timeout.
+    pub timeout_ms: Option<u64>,
+    /// Runs every part, even if its result is cached.
+    pub no_cache: bool,
+    /// Lets the node pay from another account. Without it, the node's own account pays.
+    pub mandate: Option<Mandate>,
+    /// Pays from this escrow, such as a market order or an awarded auction. The node's account must be its manager.
+    pub escrow: Option<EscrowId>,
+    pub purpose: Option<Purpose>,
+    /// The directory in which the client stores the output files. The node only records it.
+    pub output_dir: Option<String>,
+}
+
+/// How many parts the requester's node runs again before it pays.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Verify {
+    Always,
+    /// All parts of a new host, and a smaller share as its results keep matching.
+    #[default]
+    Sampled,
+    Never,
+}
+
+/// The first criterion for choosing a host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Prefer {
+    /// The earliest predicted finish.
+    #[default]
+    Fast,
+    /// The lowest price.
+    Cheap,
+    /// The lowest carbon intensity.
+    Green,
+}
+
+/// The reason why a task description is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SpecError {
+    #[error("the task has {0} parts, but it must have between 1 and {PARTS_MAX}")]
+    Parts(usize),
+    #[error("a label, part name or directory is longer than {TEXT_BYTES_MAX} bytes")]
+    Text,
+    #[error(transparent)]
+    Job(#[from] JobError),
+    #[error("an attached agent takes only stdin; remove the arguments and mounts")]
+    AgentArguments,
+    #[error("the input has {0} bytes, but an attached agent takes at most {INPUT_BYTES_MAX}; use --split")]
+    AgentInput(u64),
+    #[error("the mandate is for another task")]
+    Mandate,
+}
+
+impl TaskSpec {
+    /// Checks everything that can be checked without reading the task's files.
+    ///
+    /// # Errors
+    /// Returns the first [`SpecError`] found.
+    pub fn check(&self) -> Result<(), SpecError> {
+        if !(1..=PARTS_MAX).contains(&self.parts.len()) {
+            return Err(SpecError::Parts(self.parts.len()));
+        }
+        let names = self.parts.iter().map(|part| &part.name);
+        if names.chain([&self.label]).chain(&self.options.output_dir).any(|text| text.len() > TEXT_BYTES_MAX) {
+            return Err(SpecError::Text);
+        }
+        if self.options.mandate.as_ref().is_some_and(|mandate| mandate.terms.task != self.id) {
+            return Err(SpecError::Mandate);
+        }
+        self.parts.iter().try_for_each(|part| match &self.program {
+            Program::Wasm(program) => Ok(program.job(part).check()?),
+            Program::Agent(_) if !part.args.is_empty() || !part.mounts.is_empty() => Err(SpecError::AgentArguments),
+            Program::Agent(_) if part.stdin.size > INPUT_BYTES_MAX as u64 => {
+                Err(SpecError::AgentInput(part.stdin.size))
+            }
+            Program::Agent(_) => Ok(()),
+        })
+    }
+}
+
+impl WasmProgram {
+    /// Returns the job that runs this program on one part.
+    #[must_use]
+    pub fn job(&self, part: &PartSpec) -> Job {
+        Job {
+            engine: ENGINE_VERSION,
+            module: self.module,
+            args: [self.args.as_slice(), &part.args].concat(),
+            env: self.env.clone(),
+            stdin: part.stdin,
+            mounts: [self.mounts.as_slice(), &part.mounts].concat(),
+            limits: self.limits,
+        }
+    }
+}
+
+impl AgentQuery {
+    /// Returns whether an agent has the query's name and skill. The owner is not compared.
+    #[must_use]
+    pub fn matches(&self, name: AgentName, skill: Skill) -> bool {
+        self.name.is_none_or(|wanted| wanted == name) && self.skill.is_none_or(|wanted| wanted == skill)
+    }
+}
+
+impl fmt::Display for AgentQuery {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.name, self.skill) {
+            (Some(name), _) => write!(formatter, "{name}")?,
+            (None, Some(skill)) => write!(formatter, "{skill}")?,
+            (None, None) => formatter.write_str("*")?,
+        }
+        self.owner.map_or(Ok(()), |owner| write!(formatter, "@{owner}"))
+    }
+}

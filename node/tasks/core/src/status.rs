@@ -1,0 +1,150 @@
+//! The state of a task, as clients see it.
+
+use std::fmt;
+
+use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::output::Exit;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::attached::Usage;
+
+/// The summary of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskStatus {
+    pub id: Hash,
+    pub label: String,
+    pub state: TaskState,
+    pub created: TimeMs,
+    pub ended: Option<TimeMs>,
+    pub parts: u32,
+    /// Number of parts that have a result.
+    pub parts_done: u32,
+    /// The first non-zero exit code among the parts, or 0. Set only if the state is `done`.
+    pub exit_code: Option<u8>,
+    /// Why the task failed, or why a running task is waiting.
+    pub reason: Option<String>,
+    /// The account that pays.
+    pub payer: AccountId,
+    pub bill: Bill,
+    /// The hosts that signed a false receipt for this task.
+    pub liars: Vec<NodeId>,
+    /// The directory in which the client stores the output files.
+    pub output_dir: Option<String>,
+    /// True once the task has ended and all its unspent money is back with the payer.
+    pub is_settled: bool,
+    /// Increases with every change. Pass it as `after` to wait for the next change.
+    pub version: u64,
+}
+
+/// The state of a task. A failed or cancelled task keeps its results, and runs again if it is retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum TaskState {
+    Running,
+    /// Every part has a result. The program's exit code may still be non-zero.
+    Done,
+    /// The mesh could not run a part.
+    Failed,
+    Cancelled,
+}
+
+/// What a task has cost so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Bill {
+    /// The hosts' prices plus carbon charges, premiums and royalties.
+    pub cost_uftns: Uftns,
+    /// Transaction fees. The node's account pays them.
+    pub fees_uftns: Uftns,
+    /// The amount that is currently locked in escrows.
+    pub locked_uftns: Uftns,
+    pub fuel: u64,
+    pub energy_mj: u64,
+    pub carbon_ug: u64,
+    /// Number of parts that ran on other nodes and were paid.
+    pub paid_parts: u32,
+    /// Number of paid parts that this node ran again before paying.
+    pub verified_parts: u32,
+    /// Number of parts that ran on this node, free of charge.
+    pub local_parts: u32,
+    /// Number of parts whose result came from the cache.
+    pub cached_parts: u32,
+}
+
+/// The result of one part.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PartResult {
+    /// The output archive in the node's blob store.
+    pub output: BlobRef,
+    pub exit: Exit,
+    /// The run that produced the output, or `None` if it came from the cache.
+    pub run: Option<PartRun>,
+}
+
+/// The measurements and the payment of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PartRun {
+    pub host: NodeId,
+    /// The agent that signed the receipt. `None` for a sandboxed job on the requester's own node.
+    pub agent: Option<AgentId>,
+    pub fuel: u64,
+    pub wall_us: u64,
+    pub energy_mj: u64,
+    pub energy_method: EnergyMethod,
+    pub carbon_ug: u64,
+    /// The billed token counts. Set only for language models.
+    pub usage: Option<Usage>,
+    /// The host's price plus carbon charge, premium and royalty.
+    pub cost_uftns: Uftns,
+    /// The transaction that paid for the part. `None` if the part was free.
+    pub payment: Option<TxId>,
+    /// True if the requester's node ran the part again and got the same output and fuel.
+    pub is_verified: bool,
+}
+
+/// One line of a task's timeline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TimelineEntry {
+    pub at: TimeMs,
+    /// The part's index, or `None` for an event of the whole task.
+    pub part: Option<u32>,
+    pub stage: Stage,
+    /// Where, why or how much, as text for people.
+    pub detail: String,
+}
+
+/// The kinds of timeline entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Stage {
+    Queued,
+    Locked,
+    Placed,
+    Fetched,
+    Ran,
+    Verified,
+    /// A host's receipt was false.
+    Refuted,
+    /// An attempt failed, and the part is placed again.
+    Retried,
+    Paid,
+    Cached,
+    Done,
+    Failed,
+    Cancelled,
+    Refunded,
+}
+
+impl fmt::Display for TaskState {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(&format!("{self:?}").to_lowercase())
+    }
+}
+
+impl fmt::Display for Stage {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(&format!("{self:?}").to_lowercase())
+    }
+}

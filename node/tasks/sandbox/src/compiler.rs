@@ -1,0 +1,179 @@
+//! Compiles each module once, one at a time, in a confined worker process.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fs, io};
+
+use hashlink::LruCache;
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::blob::BlobRef;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout};
+
+use crate::cache::{Cache, Code};
+use crate::error::SandboxError;
+use crate::launcher::Launcher;
+use crate::process::{Process, violation};
+use crate::protocol::{CompileRequest, HostPath, ProcessLimits, Reply, Request};
+
+/// Maximum size of the cache directory, in bytes.
+const CACHE_BYTES_MAX: u64 = 2 << 30;
+/// Maximum size of one module's compiled code, in bytes.
+const CODE_BYTES_MAX: u64 = 1 << 30;
+/// How many failed modules are remembered, so that the parts of one task do not each occupy the compiler.
+const FAILURES_MAX: usize = 256;
+/// A failure is remembered this many times as long as it took, which bounds the module's share of the compiler.
+const FAILURE_BACKOFF: u32 = 20;
+/// The longest time for which a failure is remembered. Its cause may have been a temporary overload.
+const FAILURE_AGE_MAX: Duration = Duration::from_secs(3_600);
+
+/// The compiler and its cache.
+pub(crate) struct Compiler {
+    cache: Mutex<Cache>,
+    /// Recent errors, and when each expires.
+    failures: Mutex<LruCache<ModuleKey, (Instant, SandboxError)>>,
+    /// Held while a module is compiled.
+    turn: Semaphore,
+    /// Notified when a compilation ends.
+    compiled: Notify,
+    /// One permit for each run that may wait for the compiler.
+    places: Semaphore,
+    waiting_max: usize,
+}
+
+/// A module's hash and claimed size. A job with the wrong size must not cause a failure for other jobs.
+type ModuleKey = ([u8; 32], u64);
+
+impl Compiler {
+    pub(crate) fn new(cache_dir: &Path, waiting_max: usize) -> io::Result<Self> {
+        Ok(Self {
+            cache: Mutex::new(Cache::open(cache_dir, CACHE_BYTES_MAX)?),
+            failures: Mutex::new(LruCache::new(FAILURES_MAX)),
+            turn: Semaphore::new(1),
+            compiled: Notify::new(),
+            places: Semaphore::new(waiting_max),
+            waiting_max,
+        })
+    }
+
+    pub(crate) fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of runs whose module is not compiled yet.
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting_max - self.places.available_permits()
+    }
+
+    /// Returns the module's code and the time that this call spent compiling. If the future is dropped while it
+    /// compiles, the next run that needs the module starts again.
+    pub(crate) async fn code(
+        &self,
+        launcher: &Launcher,
+        module: BlobRef,
+        path: &Path,
+    ) -> Result<(Code, Duration), SandboxError> {
+        if let Some(known) = self.lookup(module) {
+            return known;
+        }
+        let _place = self.places.try_acquire().map_err(|_| {
+            let waiting = self.waiting_max;
+            SandboxError::Busy(format!("the host is busy: {waiting} jobs wait for the compiler; try again later"))
+        })?;
+        let _turn = tokio::select! {
+            biased;
+            known = self.compiled_by_another(module) => return known,
+            turn = self.turn.acquire() => turn,
+        };
+        if let Some(known) = self.lookup(module) {
+            return known;
+        }
+        let started = Instant::now();
+        let result = self.compile(launcher, module, path).await;
+        self.compiled.notify_waiters();
+        Ok((result?, started.elapsed()))
+    }
+
+    async fn compiled_by_another(&self, module: BlobRef) -> Result<(Code, Duration), SandboxError> {
+        loop {
+            let compiled = self.compiled.notified();
+            if let Some(known) = self.lookup(module) {
+                return known;
+            }
+            compiled.await;
+        }
+    }
+
+    fn lookup(&self, module: BlobRef) -> Option<Result<(Code, Duration), SandboxError>> {
+        if let Some(code) = self.cache().get(&module.hash) {
+            return Some(Ok((code, Duration::ZERO)));
+        }
+        let (expires, error) = self.failures().get(&(module.hash.0, module.size))?.clone();
+        (Instant::now() < expires).then_some(Err(error))
+    }
+
+    fn failures(&self) -> MutexGuard<'_, LruCache<ModuleKey, (Instant, SandboxError)>> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Compiles a module, and remembers a failure that the module may have caused. An I/O error affects only this run.
+    async fn compile(&self, launcher: &Launcher, module: BlobRef, path: &Path) -> Result<Code, SandboxError> {
+        let limits = limits(module.size);
+        let request = Request::Compile(CompileRequest { module, path: HostPath::new(path), limits });
+        let partial = RemoveOnDrop(self.cache().partial_path());
+        let (started, mut has_crashed) = (Instant::now(), false);
+        let compiling = async {
+            let mut process = Process::start(launcher, &request).await?;
+            let reply = process.receive().await;
+            has_crashed = process.has_died();
+            match reply? {
+                Reply::Compiled(length @ ..=CODE_BYTES_MAX) => process.save(Vec::new(), length, &partial.0).await,
+                Reply::Compiled(length) => Err(SandboxError::Stopped(format!(
+                    "the code has {length} bytes, but the limit is {CODE_BYTES_MAX}"
+                ))),
+                other => Err(violation(format!("{other:?}"))),
+            }
+        };
+        // The worker has the lowest priority, so on a busy host it needs much more wall time than CPU time.
+        let wall_s = 120 + 4 * limits.cpu_s;
+        let outcome = timeout(Duration::from_secs(wall_s), compiling).await;
+        let error = match outcome {
+            Ok(Ok(content)) => return self.store(module.hash, &partial.0, content),
+            Ok(Err(error @ SandboxError::Host(_))) if !has_crashed => return Err(error),
+            Ok(Err(SandboxError::Stopped(reason))) => SandboxError::Stopped(format!(
+                "cannot compile the module within {} s of CPU time and {} MiB; build it with optimisation and smaller \
+                 functions: {reason}",
+                limits.cpu_s,
+                limits.memory_bytes >> 20
+            )),
+            Ok(Err(error)) => error,
+            Err(_) => SandboxError::Host(format!("the compiler did not finish in {wall_s} s; the host is overloaded")),
+        };
+        let expires = Instant::now() + (started.elapsed() * FAILURE_BACKOFF).min(FAILURE_AGE_MAX);
+        self.failures().insert((module.hash.0, module.size), (expires, error.clone()));
+        Err(error)
+    }
+
+    fn store(&self, module: Hash, file: &Path, content: BlobRef) -> Result<Code, SandboxError> {
+        self.cache().insert(module, file, content).map_err(SandboxError::cannot("store the compiled module"))
+    }
+}
+
+/// Returns the compiler's limits for a module. They grow with its size, so a small compile bomb is stopped early.
+///
+/// Real programs need up to 4 s per MiB. Yosys (71 MiB) needs 110 s and 2 GiB.
+fn limits(module_bytes: u64) -> ProcessLimits {
+    ProcessLimits {
+        cpu_s: (5 + (module_bytes >> 16)).min(600),
+        memory_bytes: module_bytes.saturating_mul(64).saturating_add(1 << 30).min(4 << 30),
+    }
+}
+
+struct RemoveOnDrop(PathBuf);
+
+impl Drop for RemoveOnDrop {
+    fn drop(&mut self) {
+        drop(fs::remove_file(&self.0));
+    }
+}

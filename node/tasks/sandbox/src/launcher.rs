@@ -1,0 +1,57 @@
+//! Starts worker processes from one dedicated thread.
+//!
+//! Linux kills a worker when the *thread* that started it ends (`PR_SET_PDEATHSIG`), so that thread must live as long as
+//! the sandbox. It also keeps the blocking `exec` off the async runtime.
+
+use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
+use std::process::Stdio;
+use std::{fs, io, thread};
+
+use tokio::process::{Child, Command};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+
+/// Capacity of the channel to the thread. Further callers wait.
+const PENDING_MAX: usize = 16;
+/// The running executable, even after an update has replaced or removed its file.
+const OWN_EXECUTABLE: &str = "/proc/self/exe";
+
+type Order = (Handle, oneshot::Sender<io::Result<Child>>);
+
+/// The handle of the launcher thread. Dropping it ends the thread and kills the remaining workers.
+pub(crate) struct Launcher(mpsc::Sender<Order>);
+
+impl Launcher {
+    /// Starts the thread. `worker` is the worker's program and arguments.
+    pub(crate) fn new(worker: &[OsString]) -> io::Result<Self> {
+        let (program, args) = worker.split_first().ok_or_else(|| io::Error::other("the worker command is empty"))?;
+        let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let own = OsString::from(OWN_EXECUTABLE);
+        let is_own = identity(&own).is_some_and(|own| identity(program) == Some(own));
+        let mut command = Command::new(if is_own { &own } else { program });
+        command.arg0(program).args(args).env_clear().kill_on_drop(true);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        // A process group keeps Ctrl-C away from the worker. A new session would also do that, but it would get its own
+        // scheduler autogroup, and with it as much CPU time as the whole node.
+        command.process_group(0);
+
+        let (orders, mut receiver) = mpsc::channel::<Order>(PENDING_MAX);
+        #[expect(clippy::disallowed_methods, reason = "if this thread panics, every later run reports an error")]
+        thread::Builder::new().name("sandbox-launcher".to_owned()).spawn(move || {
+            while let Some((runtime, reply)) = receiver.blocking_recv() {
+                let _context = runtime.enter();
+                // If the caller has gone, dropping the child kills it.
+                drop(reply.send(command.spawn()));
+            }
+        })?;
+        Ok(Self(orders))
+    }
+
+    /// Starts a worker with pipes for stdin, stdout and stderr. Dropping the child kills it.
+    pub(crate) async fn launch(&self) -> io::Result<Child> {
+        let (reply, child) = oneshot::channel();
+        drop(self.0.send((Handle::current(), reply)).await);
+        child.await.map_err(|_| io::Error::other("the launcher thread has ended"))?
+    }
+}

@@ -1,0 +1,39 @@
+//! Validation of the output archive that a worker sends.
+
+use std::path::Path;
+
+use mesh30k_ledger::codec::encode;
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::Limits;
+use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
+
+use crate::error::{SandboxError, printable};
+use crate::process::{Process, violation};
+
+/// Returns the maximum size of the output archive of a job with these limits, in bytes.
+#[must_use]
+pub const fn archive_bytes_max(limits: &Limits) -> u64 {
+    limits.output_bytes.saturating_add(4 + INDEX_BYTES_MAX as u64)
+}
+
+/// Copies the archive from the worker to `path`.
+pub(crate) async fn receive(
+    process: &mut Process,
+    limits: &Limits,
+    path: &Path,
+) -> Result<(Exit, BlobRef), SandboxError> {
+    let head = encode(&process.read_frame(INDEX_BYTES_MAX).await?);
+    let index = OutputIndex::read(&mut head.as_slice()).map_err(violation)?;
+    let sizes = index.files.values().chain([&index.stdout_bytes, &index.stderr_bytes]);
+    let content_bytes = sizes.fold(0_u64, |sum, size| sum.saturating_add(*size));
+    if content_bytes > limits.output_bytes {
+        return Err(violation(format!(
+            "the output has {content_bytes} bytes, but the limit is {}",
+            limits.output_bytes
+        )));
+    }
+    if matches!(&index.exit, Exit::Trap(text) if *text != printable(text)) {
+        return Err(violation("the name of the trap is not printable"));
+    }
+    Ok((index.exit, process.save(head, content_bytes, path).await?))
+}

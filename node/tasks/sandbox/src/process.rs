@@ -1,0 +1,131 @@
+//! The sandbox's end of the connection to one worker process.
+
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+
+use borsh::BorshSerialize;
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::blob::BlobRef;
+use rustix::process::Signal;
+use tokio::fs::File;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdin, ChildStdout};
+
+use crate::error::{SandboxError, printable};
+use crate::launcher::Launcher;
+use crate::protocol::{REPLY_BYTES_MAX, Reply, Request, frame};
+
+/// Size of the pieces in which a worker's output is hashed and written, in bytes.
+const CHUNK_BYTES: u64 = 256 << 10;
+/// How much of a crashed worker's stderr is read, in bytes.
+const STDERR_BYTES_MAX: u64 = 2_048;
+
+/// A running worker. Dropping it kills the process. A worker can block any method forever, so callers set a timeout.
+pub(crate) struct Process {
+    child: Child,
+    stdin: ChildStdin,
+    stdout: BufReader<ChildStdout>,
+    has_died: bool,
+}
+
+impl Process {
+    /// Starts a worker and sends it the request.
+    pub(crate) async fn start(launcher: &Launcher, request: &Request) -> Result<Self, SandboxError> {
+        let mut child = launcher.launch().await.map_err(SandboxError::cannot("start a sandbox worker"))?;
+        let (stdin, stdout) =
+            child.stdin.take().zip(child.stdout.take()).ok_or_else(|| violation("it has no pipes"))?;
+        let mut process = Self { child, stdin, stdout: BufReader::new(stdout), has_died: false };
+        process.send(request).await?;
+        Ok(process)
+    }
+
+    pub(crate) fn id(&self) -> Option<u32> {
+        self.child.id()
+    }
+
+    /// Returns whether a call has failed because the worker ended too early.
+    pub(crate) const fn has_died(&self) -> bool {
+        self.has_died
+    }
+
+    pub(crate) async fn send(&mut self, message: &(impl BorshSerialize + Sync)) -> Result<(), SandboxError> {
+        match self.stdin.write_all(&frame(message)).await {
+            Ok(()) => Ok(()),
+            Err(_) => Err(self.cause_of_death().await),
+        }
+    }
+
+    /// Returns the next reply. [`Reply::Failed`] becomes an error.
+    pub(crate) async fn receive(&mut self) -> Result<Reply, SandboxError> {
+        let bytes = self.read_frame(REPLY_BYTES_MAX).await?;
+        match decode(&bytes, REPLY_BYTES_MAX).map_err(violation)? {
+            Reply::Failed(error) => Err(error.sanitized()),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Reads a length of at most `bytes_max`, and then that many bytes.
+    pub(crate) async fn read_frame(&mut self, bytes_max: usize) -> Result<Vec<u8>, SandboxError> {
+        let mut length = [0; 4];
+        self.read(&mut length).await?;
+        let length = u32::from_le_bytes(length) as usize;
+        if length > bytes_max {
+            return Err(violation(format!("a message has {length} bytes, but the limit is {bytes_max}")));
+        }
+        let mut bytes = vec![0; length];
+        self.read(&mut bytes).await?;
+        Ok(bytes)
+    }
+
+    /// Creates a file that holds `prefix` and the next `length` bytes from the worker.
+    pub(crate) async fn save(&mut self, prefix: Vec<u8>, length: u64, path: &Path) -> Result<BlobRef, SandboxError> {
+        let failed = |error| SandboxError::Host(format!("cannot write {}: {error}", path.display()));
+        let mut file = File::create(path).await.map_err(failed)?;
+        let (mut hasher, mut chunk, mut left) = (blake3::Hasher::new(), prefix, length);
+        while left > 0 || !chunk.is_empty() {
+            let (start, count) = (chunk.len(), left.min(CHUNK_BYTES));
+            chunk.resize(start + count as usize, 0);
+            self.read(&mut chunk[start..]).await?;
+            hasher.update(&chunk);
+            file.write_all(&chunk).await.map_err(failed)?;
+            chunk.clear();
+            left -= count;
+        }
+        file.flush().await.map_err(failed)?;
+        Ok(BlobRef { hash: Hash(*hasher.finalize().as_bytes()), size: hasher.count() })
+    }
+
+    async fn read(&mut self, bytes: &mut [u8]) -> Result<(), SandboxError> {
+        match self.stdout.read_exact(bytes).await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(self.cause_of_death().await),
+        }
+    }
+
+    /// Waits for a worker that closed its pipes too early, and explains why it ended.
+    async fn cause_of_death(&mut self) -> SandboxError {
+        self.has_died = true;
+        let mut stderr = Vec::new();
+        if let Some(pipe) = self.child.stderr.take() {
+            drop(pipe.take(STDERR_BYTES_MAX).read_to_end(&mut stderr).await);
+        }
+        let stderr = printable(&String::from_utf8_lossy(&stderr));
+        let status = match self.child.wait().await {
+            Ok(status) => status,
+            Err(error) => return SandboxError::cannot("wait for the sandbox worker")(error),
+        };
+        // The kernel sends SIGKILL at the CPU time limit and when the host is out of memory. Rust prints this text when
+        // an allocation exceeds the memory limit.
+        if status.signal() == Some(Signal::KILL.as_raw()) || stderr.contains("memory allocation of") {
+            SandboxError::Stopped("the sandbox worker was killed, or reached its limit of CPU time or memory".into())
+        } else {
+            SandboxError::Host(format!("the sandbox worker ended unexpectedly ({status}) {stderr}").trim().to_owned())
+        }
+    }
+}
+
+/// Returns the error for a worker that does not follow the protocol.
+pub(crate) fn violation(reason: impl std::fmt::Display) -> SandboxError {
+    SandboxError::Host(printable(&format!("invalid reply from the sandbox worker: {reason}")))
+}

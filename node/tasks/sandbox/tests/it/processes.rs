@@ -1,0 +1,90 @@
+//! The worker process as the kernel sees it.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use mesh30k_sandbox::{FuelMeter, Run, SandboxError};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::host::{Host, WORKER, until};
+
+/// Returns a host whose workers record their process id, and inherit descriptor 9 for a file named `leaked`.
+fn observed_host() -> Host {
+    let dir = tempfile::tempdir().unwrap();
+    let script = format!("cd '{}'; echo $$ >pid; exec '{WORKER}' sandbox-worker 9>leaked", dir.path().display());
+    Host::start(dir, &["/bin/sh", "-c", &script])
+}
+
+fn last_worker(host: &Host) -> i32 {
+    fs::read_to_string(host.dir.path().join("pid")).unwrap().trim().parse().unwrap()
+}
+
+/// Returns the fields of `/proc/PID/stat` from the third one on. A process that has ended has none.
+fn stat(pid: i32) -> Vec<String> {
+    let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let fields = text.rsplit_once(") ").filter(|(_, fields)| !fields.starts_with('Z'));
+    fields.into_iter().flat_map(|(_, fields)| fields.split(' ')).map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn worker_is_confined_and_dies_with_its_future() {
+    let (host, meter) = (observed_host(), FuelMeter::new(1_000_000));
+    let mut run = Box::pin(host.sandbox.run(Run { meter: meter.clone(), ..host.toolbox("loop") }));
+    tokio::select! {
+        result = &mut run => panic!("{result:?}"),
+        () = meter.paused() => {}
+    }
+    let pid = last_worker(&host);
+    let read = |name| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap();
+    let facts = (read("status") + &read("limits")).split_whitespace().collect::<Vec<_>>().join(" ");
+    for fact in [
+        "NoNewPrivs: 1",
+        "Seccomp: 2",
+        "Threads: 1",
+        "core file size 0 0",
+        "file size 0 0 bytes Max data",
+        "cpu time 602 602",
+    ] {
+        assert!(facts.contains(fact), "{fact}: {facts}");
+    }
+    // Fields 19 and 41 are the nice value and the scheduling policy.
+    assert_eq!((&*stat(pid)[16], &*stat(pid)[38]), ("19", "5"));
+    // Only root can list the descriptors of a process that is not dumpable.
+    for fd in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten() {
+        assert!(!fs::read_link(fd.unwrap().path()).unwrap().ends_with("leaked"));
+    }
+    drop(run);
+    until(|| stat(pid).is_empty()).await;
+}
+
+#[tokio::test]
+async fn killed_worker_gives_no_result() {
+    let (host, meter) = (observed_host(), FuelMeter::unlimited());
+    let (error, ()) = tokio::join!(host.error(Run { meter: meter.clone(), ..host.toolbox("loop") }), async {
+        until(|| meter.used() > 0).await;
+        kill_process(Pid::from_raw(last_worker(&host)).unwrap(), Signal::KILL).unwrap();
+    });
+    assert!(matches!(error, SandboxError::Stopped(_)));
+    assert_eq!(host.run(host.toolbox("echo again")).await.stdout, "again\n");
+}
+
+#[tokio::test]
+async fn worker_has_no_environment_and_dies_with_the_node() {
+    let host = Host::new();
+    let module = host.wat("", "(loop (br 0))").module;
+    let mut node = Command::new(WORKER).arg(host.dir.path()).arg(module).stdin(Stdio::null()).spawn().unwrap();
+    // The CPU time limit distinguishes the worker from the compiler.
+    let is_worker = |pid: &i32| {
+        stat(*pid).get(1) == Some(&node.id().to_string())
+            && fs::read_to_string(format!("/proc/{pid}/limits")).is_ok_and(|limits| limits.contains(" 3602 "))
+    };
+    let find = || {
+        fs::read_dir("/proc").unwrap().filter_map(|dir| dir.ok()?.file_name().to_str()?.parse().ok()).find(is_worker)
+    };
+    until(|| find().is_some()).await;
+    let pid = find().unwrap();
+    let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+    node.kill().and_then(|()| node.wait()).unwrap();
+    until(|| stat(pid).is_empty()).await;
+    assert!(environment.is_empty());
+}

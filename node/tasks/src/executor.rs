@@ -1,0 +1,266 @@
+//! Runs work on this machine, for a paying requester, for this node itself, or to check a receipt.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use mesh30k_blobs::{BlobError, Lease, Ticket};
+use mesh30k_ledger::features::purpose::{Purpose, SchedulingPriority};
+use mesh30k_ledger::types::{AgentClass, AgentId, Hash, NodeId};
+use mesh30k_runtime::telemetry::TaskOutcome;
+use mesh30k_sandbox::energy::Energy;
+use mesh30k_sandbox::{FuelMeter, Run};
+use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
+use mesh30k_tasks_core::order::{AgentCall, RunId, Work, job_energy_mj_max};
+use mesh30k_types::blob::{TREE_BYTES_MAX, Tree};
+use mesh30k_types::job::Job;
+use mesh30k_types::output::{Exit, archive};
+use mesh30k_types::skill::Skill;
+
+use crate::meter::EnergyMeter;
+use crate::refusal::TaskRefusal;
+use crate::services::{Services, blocking};
+
+/// Interval at which running work is checked for a freeze that began without a notification.
+const FREEZE_CHECK: Duration = Duration::from_secs(1);
+
+/// Delay before a check tries again to enter a full sandbox queue.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The scheduling priority of work that has no escrow.
+pub(crate) const DEFAULT_PRIORITY: SchedulingPriority = SchedulingPriority {
+    purpose: Purpose::GeneralResearch,
+    access: false,
+    vulnerable: false,
+    emergency: false,
+    renewable_ppm: 0,
+    waited_ms: 0,
+};
+
+/// The files of a piece of work. They stay in the blob store while this value exists.
+#[derive(Clone, Debug)]
+pub(crate) struct Inputs {
+    /// One tree per mount.
+    trees: Vec<Tree>,
+    leases: BTreeMap<Hash, Lease>,
+}
+
+/// A finished run.
+#[derive(Clone, Debug)]
+pub(crate) struct Finished {
+    /// The output archive.
+    pub(crate) output: Lease,
+    pub(crate) exit: Exit,
+    pub(crate) fuel: u64,
+    /// The billed token counts. Set only for language models.
+    pub(crate) usage: Option<Usage>,
+    pub(crate) wall_us: u64,
+    pub(crate) compile_us: u64,
+    pub(crate) peak_memory_bytes: u64,
+    pub(crate) energy: Energy,
+}
+
+/// Runs jobs in the sandbox and calls attached agents.
+pub(crate) struct Executor {
+    services: Arc<Services>,
+    energy: EnergyMeter,
+}
+
+impl Inputs {
+    pub(crate) fn leases(&self) -> impl Iterator<Item = &Lease> {
+        self.leases.values()
+    }
+
+    fn path(&self, hash: &Hash) -> Result<std::path::PathBuf, TaskRefusal> {
+        Ok(self.leases.get(hash).ok_or(BlobError::Missing(*hash))?.path().to_owned())
+    }
+}
+
+impl Executor {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services, energy: EnergyMeter::new() }
+    }
+
+    /// Fetches the work's blobs from the ticket's owner and other holders.
+    pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, TaskRefusal> {
+        let (blobs, holders) = (&self.services.blobs, [ticket.owner]);
+        let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
+        let trees = try_join_all(work.mounts().iter().map(|mount| blobs.fetch_tree(ticket, mount.tree, &holders)));
+        let (_files, _trees) = tokio::try_join!(files, trees)?;
+        self.stored(work, ticket.owner).await
+    }
+
+    /// Returns the work's blobs if the store has all of them from `owner`.
+    pub(crate) async fn stored(&self, work: &Work, owner: NodeId) -> Result<Inputs, TaskRefusal> {
+        let (blobs, work) = (self.services.blobs.clone(), work.clone());
+        blocking(move || {
+            let (mut trees, mut leases) = (Vec::new(), Vec::new());
+            for blob in work.files() {
+                leases.push(blobs.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))?);
+            }
+            for mount in work.mounts() {
+                let (tree, files) = blobs.tree(owner, &mount.tree)?;
+                trees.push(tree);
+                leases.extend(files);
+            }
+            Ok(Inputs { trees, leases: leases.into_iter().map(|lease| (lease.blob().hash, lease)).collect() })
+        })
+        .await
+    }
+
+    /// Runs the work. `meter` and `priority` apply only to a job. Dropping the future stops the run.
+    pub(crate) async fn run(
+        &self,
+        id: RunId,
+        work: &Work,
+        inputs: &Inputs,
+        meter: FuelMeter,
+        priority: SchedulingPriority,
+    ) -> Result<Finished, TaskRefusal> {
+        let finished = match work {
+            Work::Job(job) => self.run_job(job, inputs, meter, priority).await,
+            Work::Call(call) => self.call_agent(id, call, inputs).await,
+        };
+        let (outcome, wall_us, energy_mj) = match &finished {
+            Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
+                (TaskOutcome::Completed, *wall_us, energy.energy_mj)
+            }
+            Ok(Finished { wall_us, energy, .. }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
+            Err(TaskRefusal::Busy(_) | TaskRefusal::Unavailable(_)) => (TaskOutcome::Refused, 0, 0),
+            Err(_) => (TaskOutcome::Stopped, 0, 0),
+        };
+        self.services.metrics.count_task(outcome, wall_us, energy_mj);
+        finished
+    }
+
+    /// Runs a job again to check a receipt. Returns `None` if the job is still running after about `fuel_max`.
+    pub(crate) async fn rerun(
+        &self,
+        job: &Job,
+        inputs: &Inputs,
+        fuel_max: u64,
+    ) -> Result<Option<Finished>, TaskRefusal> {
+        loop {
+            let meter = FuelMeter::new(fuel_max);
+            tokio::select! {
+                finished = self.run_job(job, inputs, meter.clone(), DEFAULT_PRIORITY) => {
+                    if !matches!(finished, Err(TaskRefusal::Busy(_))) {
+                        return finished.map(Some);
+                    }
+                }
+                () = meter.paused() => return Ok(None),
+            }
+            tokio::time::sleep(BUSY_PAUSE).await;
+        }
+    }
+
+    /// Checks that a job from another node is within the limits that this node's owner has set.
+    pub(crate) fn check_limits(&self, job: &Job) -> Result<(), TaskRefusal> {
+        job.check().map_err(|error| TaskRefusal::Declined(error.to_string()))?;
+        let listing_bytes = job.mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size));
+        if listing_bytes > TREE_BYTES_MAX as u64 {
+            let reason = format!(
+                "the listings of the mounts have {listing_bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"
+            );
+            return Err(TaskRefusal::Declined(reason));
+        }
+        let settings = &self.services.settings;
+        let limits = [
+            ("memory", job.limits.memory_bytes, settings.memory_mib),
+            ("max-output", job.limits.output_bytes, settings.output_mib),
+        ];
+        for (option, bytes, limit_mib) in limits {
+            let mib = bytes.div_ceil(1 << 20);
+            if mib > limit_mib {
+                let reason = format!("--{option} is {mib} MiB, but the host allows at most {limit_mib} MiB");
+                return Err(TaskRefusal::Declined(reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a refusal that names the freeze if the agent is frozen.
+    pub(crate) fn check_not_frozen(&self, agent: AgentId) -> Result<(), TaskRefusal> {
+        let mesh = &self.services.mesh;
+        let cluster = mesh.roster().agents.get(&agent).map(|record| record.cluster);
+        let freeze = cluster.and_then(|cluster| mesh.freezes().view().active().why(agent, cluster, mesh.now()));
+        freeze.map_or(Ok(()), |it| Err(TaskRefusal::Unavailable(format!("{} is frozen: {}", it.scope, it.reason))))
+    }
+
+    /// The kill switch: returns once the agent is frozen.
+    pub(crate) async fn frozen(&self, agent: AgentId) -> TaskRefusal {
+        let mut changes = self.services.mesh.freezes().watch();
+        loop {
+            if let Err(refusal) = self.check_not_frozen(agent) {
+                return refusal;
+            }
+            if let Ok(Err(_)) = tokio::time::timeout(FREEZE_CHECK, changes.changed()).await {
+                return TaskRefusal::Unavailable("the node is shutting down".to_owned());
+            }
+        }
+    }
+
+    async fn run_job(
+        &self,
+        job: &Job,
+        inputs: &Inputs,
+        meter: FuelMeter,
+        priority: SchedulingPriority,
+    ) -> Result<Finished, TaskRefusal> {
+        let (services, output) = (&self.services, self.services.blobs.temp_file());
+        let run = Run {
+            job: job.clone(),
+            module: inputs.path(&job.module.hash)?,
+            stdin: inputs.path(&job.stdin.hash)?,
+            mounts: inputs.trees.clone(),
+            files: inputs.leases.iter().map(|(hash, lease)| (*hash, lease.path().to_owned())).collect(),
+            output: output.path().to_owned(),
+            priority,
+            timeout: Duration::from_millis(services.settings.wall_ms),
+            meter,
+        };
+        let started = self.energy.start();
+        let execution = services.sandbox.run(run).await?;
+        let mut energy = self.energy.finish(started, Some(execution.fuel), execution.wall_us, AgentClass::C);
+        energy.energy_mj = energy.energy_mj.min(job_energy_mj_max(execution.fuel));
+        let (blobs, me) = (services.blobs.clone(), services.me());
+        Ok(Finished {
+            output: blocking(move || blobs.import(me, output.path())).await?,
+            exit: execution.exit,
+            fuel: execution.fuel,
+            usage: None,
+            wall_us: execution.wall_us,
+            compile_us: execution.compile_us,
+            peak_memory_bytes: execution.peak_memory_bytes,
+            energy,
+        })
+    }
+
+    async fn call_agent(&self, id: RunId, call: &AgentCall, inputs: &Inputs) -> Result<Finished, TaskRefusal> {
+        let (services, path) = (&self.services, inputs.path(&call.input.hash)?);
+        let input = blocking(move || fs::read(path)).await?;
+        let (key, input_bytes) =
+            (Hash::derive("mesh30k work key v1", &[id.task.as_bytes(), &id.part.to_le_bytes()]), input.len());
+        let (started, refusal) = (self.energy.start(), |error| TaskRefusal::of_agent(call.agent, error));
+        let mut pending =
+            services.attached.offer(call.agent, Offer::new(OfferKind::Task, key, input)).map_err(refusal)?;
+        let done = pending.outcome().await.map_err(refusal)?;
+        let usage = (call.skill == Skill::Infer).then(|| Usage::plausible(done.usage, input_bytes, done.output.len()));
+        let energy = self.energy.finish(started, None, done.wall_us, call.skill.class());
+        let (blobs, me, exit) = (services.blobs.clone(), services.me(), Exit::Code(0));
+        let bytes = archive(exit.clone(), &done.output, b"");
+        let output = blocking(move || blobs.put(me, &bytes)).await?;
+        Ok(Finished {
+            output,
+            exit,
+            fuel: 0,
+            usage,
+            wall_us: done.wall_us,
+            compile_us: 0,
+            peak_memory_bytes: 0,
+            energy,
+        })
+    }
+}

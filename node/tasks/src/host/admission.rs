@@ -1,0 +1,131 @@
+//! Admission control. A host uses only its own copy of the ledger to decide whether an order will be paid.
+
+use mesh30k_ledger::features::escrow::{Escrow, EscrowStatus};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, EscrowId, TimeMs, Uftns};
+use mesh30k_tasks_core::order::{Order, Work};
+
+use crate::refusal::TaskRefusal;
+
+/// An escrow as of the host's last final block.
+#[derive(Clone, Debug)]
+pub(super) struct Backing {
+    pub(super) escrow: Escrow,
+    /// The only account that the escrow can pay: the seller of its market order or the winner of its auction.
+    pub(super) payee: Option<AccountId>,
+    /// If a quota covers the escrow: the most that the ledger pays per unit of work.
+    pub(super) quota_price: Option<Uftns>,
+    /// The escrow's deadline, extended by global freezes.
+    deadline: TimeMs,
+    /// The time of the last final block.
+    now: TimeMs,
+}
+
+impl Backing {
+    /// Reads an escrow. Returns `None` if it is not final on this node.
+    pub(super) fn read(state: &dyn StateRead, id: &EscrowId) -> Result<Option<Self>, StateError> {
+        let Some(escrow) = query::escrow(state, id)? else { return Ok(None) };
+        let now = query::tip(state)?.time;
+        let deadline = escrow.effective_deadline(query::globals(state)?.frozen_ms_at(now));
+        let seller = query::order(state, id)?.map(|order| order.seller);
+        let payee = seller.or(query::auction(state, id)?.and_then(|auction| auction.winner));
+        Ok(Some(Self { escrow, payee, quota_price: query::quota_price(state, id)?, deadline, now }))
+    }
+
+    /// Checks that the account `requester` can pay the account `host` for this order.
+    pub(super) fn covers(
+        &self,
+        order: &Order,
+        work: &Work,
+        requester: AccountId,
+        host: AccountId,
+    ) -> Result<(), TaskRefusal> {
+        let (escrow, index) = (&self.escrow, order.slot.index);
+        let problem = if escrow.status != EscrowStatus::Open || self.deadline <= self.now {
+            "is closed".to_owned()
+        } else if ![escrow.manager, escrow.opener].contains(&requester) {
+            format!("is not managed by the requester's account {requester}")
+        } else if index >= escrow.parts || escrow.is_released(index) {
+            format!("has no unpaid part {index}")
+        } else if (escrow.module, escrow.capability) != (work.module(), work.capability()) {
+            "was opened for another program".to_owned()
+        } else if order.limit > escrow.amount_per_part {
+            format!("pays at most {}, but the order's limit is {}", escrow.amount_per_part, order.limit)
+        } else if self.payee.is_some() && order.limit != escrow.amount_per_part {
+            format!("has the agreed price {}, but the order's limit is {}", escrow.amount_per_part, order.limit)
+        } else if let Some(payee) = self.payee.filter(|payee| *payee != host) {
+            format!("pays only account {payee}")
+        } else {
+            return Ok(());
+        };
+        Err(TaskRefusal::Declined(format!("escrow {} {problem}", order.slot.escrow)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::features::pricing::ChargeTerms;
+    use mesh30k_ledger::types::{AgentId, Hash};
+    use mesh30k_tasks_core::order::{AgentCall, RunId, Slot};
+    use mesh30k_types::blob::BlobRef;
+    use mesh30k_types::skill::Skill;
+
+    use super::*;
+
+    const REQUESTER: AccountId = AccountId([1; 20]);
+    const HOST: AccountId = AccountId([2; 20]);
+    const STRANGER: AccountId = AccountId([3; 20]);
+
+    type Change = fn(&mut Backing, &mut Order);
+
+    fn admit(change: Change) -> Result<(), TaskRefusal> {
+        let (agent, skill) = (AgentId(5), Skill::Run);
+        let work = Work::Call(AgentCall { agent, name: "shout".parse().unwrap(), skill, input: BlobRef::of(b"") });
+        let escrow = Escrow {
+            opener: REQUESTER,
+            manager: REQUESTER,
+            mandate: None,
+            task: Hash::ZERO,
+            module: skill.module(),
+            parts: 8,
+            capability: skill.capability(),
+            amount_per_part: Uftns(10),
+            reserve_per_part: Uftns(1),
+            terms: ChargeTerms::default(),
+            locked: Uftns(88),
+            released: vec![0],
+            released_parts: 0,
+            release_deadline: TimeMs(2_000),
+            frozen_ms_at_open: 0,
+            status: EscrowStatus::Open,
+        };
+        let mut backing =
+            Backing { escrow, payee: None, quota_price: None, deadline: TimeMs(2_000), now: TimeMs(1_000) };
+        let (run, slot) =
+            (RunId { task: Hash::ZERO, part: 0, work: work.hash() }, Slot { escrow: Hash::ZERO, index: 3 });
+        let mut order = Order { run, agent, rate: Uftns(10), limit: Uftns(10), slot };
+        change(&mut backing, &mut order);
+        backing.covers(&order, &work, REQUESTER, HOST)
+    }
+
+    #[test]
+    fn admits_only_orders_that_the_ledger_would_pay() {
+        assert_eq!(admit(|_, _| ()), Ok(()));
+        assert_eq!(admit(|backing, _| backing.payee = Some(HOST)), Ok(()));
+        let unpayable: [(Change, &str); 9] = [
+            (|backing, order| (backing.payee, order.limit) = (Some(HOST), Uftns::ZERO), "agreed price"),
+            (|backing, _| backing.escrow.status = EscrowStatus::Refunded, "closed"),
+            (|backing, _| backing.now = backing.deadline, "closed"),
+            (|backing, _| (backing.escrow.opener, backing.escrow.manager) = (STRANGER, STRANGER), "not managed"),
+            (|_, order| order.slot.index = 8, "no unpaid part"),
+            (|backing, _| backing.escrow.released = vec![0b1000], "no unpaid part"),
+            (|backing, _| backing.escrow.module = Hash::ZERO, "another program"),
+            (|_, order| order.limit = Uftns(11), "pays at most"),
+            (|backing, _| backing.payee = Some(STRANGER), "pays only"),
+        ];
+        for (change, words) in unpayable {
+            assert!(admit(change).unwrap_err().to_string().contains(words), "{words}");
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Signs the receipt of a finished run and encrypts its output.
+
+use std::fs::File;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_api::harness::Fault;
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport, carbon_ug};
+use mesh30k_ledger::types::NodeId;
+use mesh30k_tasks_core::order::Work;
+use mesh30k_types::output::{Exit, archive};
+
+use super::agent_keys::AgentKeys;
+use super::run::{Run, Terms};
+use crate::executor::Finished;
+use crate::refusal::TaskRefusal;
+use crate::seal::{apply_keystream, apply_to_blob, output_key};
+use crate::services::{Services, blocking};
+use crate::wire::{Delivery, INLINE_BYTES_MAX, SealedOutput};
+
+/// How long a requester may fetch an encrypted output.
+const TICKET_VALID: Duration = Duration::from_secs(6 * 3_600);
+
+/// Produces deliveries.
+pub(super) struct Courier {
+    services: Arc<Services>,
+    agent_keys: AgentKeys,
+}
+
+impl Courier {
+    pub(super) fn new(services: Arc<Services>) -> Self {
+        Self { agent_keys: AgentKeys::new(Arc::clone(&services.identity)), services }
+    }
+
+    /// Returns the delivery of a run under `terms`, and the lease of the encrypted output if that is a blob.
+    pub(super) async fn deliver(
+        &self,
+        run: &Run,
+        terms: &Terms,
+        finished: &Finished,
+        fetch_us: u64,
+    ) -> Result<(Delivery, Option<Lease>), TaskRefusal> {
+        let (signed, sent) = self.outputs(run, finished)?;
+        let receipt = self.sign(self.report(run, terms, finished, &signed)?)?;
+        let (output, lease) = self.seal(run.key.0, terms, &receipt, sent).await?;
+        Ok((Delivery { receipt, usage: finished.usage, output, fetch_us, compile_us: finished.compile_us }, lease))
+    }
+
+    /// Returns the output to sign and the output to send. They are the true output unless the test harness has injected
+    /// a fault.
+    fn outputs(&self, run: &Run, finished: &Finished) -> Result<(Lease, Lease), TaskRefusal> {
+        let (services, truth) = (&self.services, finished.output.clone());
+        let has = |fault| matches!(run.work, Work::Job(_)) && services.arrival.harness().has_any(fault);
+        if !has(Fault::WrongOutput) && !has(Fault::Forge) {
+            return Ok((truth.clone(), truth));
+        }
+        let lie = services.blobs.put(services.me(), &archive(Exit::Code(0), b"a false result\n", b""))?;
+        Ok((if has(Fault::WrongOutput) { lie.clone() } else { truth }, lie))
+    }
+
+    fn report(&self, run: &Run, terms: &Terms, finished: &Finished, output: &Lease) -> Result<TaskReport, TaskRefusal> {
+        let failed = |reason: &str| TaskRefusal::Failed(reason.to_owned());
+        let me = self.services.node(self.services.me()).ok_or_else(|| failed("the host is not registered"))?;
+        let (energy_mj, intensity_mg_per_kwh) = (finished.energy.energy_mj, self.services.intensity_mg_per_kwh(&me)?);
+        let carbon_ug = carbon_ug(energy_mj, intensity_mg_per_kwh, me.renewable_ppm);
+        Ok(TaskReport {
+            task: terms.task,
+            part: terms.order.slot.index,
+            module: run.work.module(),
+            input: terms.order.run.work,
+            output: output.blob().hash,
+            exit_code: finished.exit.code().into(),
+            fuel: finished.fuel,
+            price: run.price(finished, terms),
+            wall_us: finished.wall_us,
+            peak_memory_bytes: finished.peak_memory_bytes,
+            energy_mj,
+            energy_method: finished.energy.method,
+            intensity_mg_per_kwh,
+            renewable_ppm: me.renewable_ppm,
+            carbon_ug: carbon_ug.ok_or_else(|| failed("the carbon footprint overflowed"))?,
+            host: me.id,
+            agent: terms.order.agent,
+        })
+    }
+
+    /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a receipt that was signed
+    /// before a key rotation.
+    fn sign(&self, report: TaskReport) -> Result<TaskReceipt, TaskRefusal> {
+        let (services, roster) = (&self.services, self.services.ledger.roster());
+        let agents = u32::try_from(roster.hosted_by(report.host).count()).unwrap_or(u32::MAX);
+        let key = roster.agents.get(&report.agent).and_then(|agent| self.agent_keys.find(&agent.key, agents));
+        let key = key.ok_or_else(|| TaskRefusal::Failed(format!("the host has no key for agent {}", report.agent)))?;
+        Ok(report.sign(&services.ledger.context(), &services.host_key.get(), &key))
+    }
+
+    async fn seal(
+        &self,
+        requester: NodeId,
+        terms: &Terms,
+        receipt: &TaskReceipt,
+        output: Lease,
+    ) -> Result<(SealedOutput, Option<Lease>), TaskRefusal> {
+        let key = output_key(&self.services.identity.transport_key(), &terms.order.slot.escrow, &receipt.report);
+        let (blobs, me) = (self.services.blobs.clone(), self.services.me());
+        blocking(move || {
+            if output.blob().size <= INLINE_BYTES_MAX {
+                let mut sealed = Vec::new();
+                apply_keystream(&key, File::open(output.path())?, &mut sealed)?;
+                return Ok((SealedOutput::Inline(sealed), None));
+            }
+            let sealed = apply_to_blob(&key, &blobs, me, &output)?;
+            let ticket = blobs.ticket(requester, &[sealed.blob()], &[], TICKET_VALID);
+            Ok((SealedOutput::Blob(sealed.blob(), ticket), Some(sealed)))
+        })
+        .await
+    }
+}

@@ -1,0 +1,370 @@
+//! The host's side of a task: quotes a price, admits orders, runs them, and delivers the output against payment.
+//!
+//! A run outlives the request that started it. The requester repeats the request until it gets the result, so a lost
+//! message or a restart of the requester costs nothing. A host keeps no run across its own restart.
+
+mod admission;
+mod agent_keys;
+mod delivery;
+mod run;
+mod runs;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesh30k_ledger::features::topology::NodeRecord;
+use mesh30k_ledger::operation::{Effect, Operation};
+use mesh30k_ledger::outcome::Outcome as TxOutcome;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{EscrowId, Hash, NodeId, TxId, Uftns};
+use mesh30k_membership_core::conflict::{Observation, Suspicion};
+use mesh30k_runtime::clock::{monotonic, monotonic_us};
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
+use mesh30k_tasks_core::order::{
+    Quote, RunId, Signed, Slot, Work, fuel_for, job_price, rate_under_load, reference_rate,
+};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::MOUNTS_MAX;
+use tokio::time::{sleep, timeout};
+
+use self::admission::Backing;
+use self::delivery::Courier;
+use self::run::{Outcome, Run, Terms};
+pub use self::runs::HostedPart;
+use self::runs::Runs;
+use crate::executor::Executor;
+use crate::refusal::TaskRefusal;
+use crate::seal::output_key;
+use crate::services::{Services, blocking, now};
+use crate::wire::{HostOffer, INLINE_BYTES_MAX, RunRequest, TaskAnswer};
+
+/// Time to wait for an escrow or a payment to become final on this node.
+const LEDGER_WAIT: Duration = Duration::from_secs(3);
+/// Long-poll timeout. If there is no result by then, the host answers that the run is in progress.
+const HOLD: Duration = Duration::from_secs(1);
+/// Interval at which a run is checked for a closed escrow or a silent requester.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+const QUOTE_VALID_MS: u64 = 120_000;
+/// A job is stopped if its requester is silent for this long. A call to an attached agent may have effects, so it
+/// continues until its escrow closes.
+const SILENCE_MAX_MS: u64 = 60_000;
+/// How long a result waits for its payment.
+const KEEP: Duration = Duration::from_secs(3_600);
+/// Maximum number of deliveries of one result. Each new order encrypts the output again.
+const DELIVERIES_MAX: u32 = 4;
+
+/// Serves other nodes' orders.
+pub(crate) struct Host {
+    services: Arc<Services>,
+    executor: Arc<Executor>,
+    courier: Courier,
+    runs: Mutex<Runs>,
+}
+
+impl Host {
+    pub(crate) fn new(services: Arc<Services>, executor: Arc<Executor>) -> Self {
+        Self { courier: Courier::new(Arc::clone(&services)), services, executor, runs: Mutex::default() }
+    }
+
+    /// Returns this host's price and load, and how much of a task's shared files it lacks.
+    pub(crate) async fn offer(
+        &self,
+        from: NodeId,
+        module: BlobRef,
+        mut blobs: Vec<BlobRef>,
+    ) -> Result<HostOffer, TaskRefusal> {
+        self.check_accepting()?;
+        blobs.truncate(MOUNTS_MAX);
+        blobs.push(module);
+        let (services, store) = (&self.services, self.services.blobs.clone());
+        // Whether a module is compiled must not tell a requester what others run here.
+        let (missing_bytes, has_module) =
+            blocking(move || (store.missing_bytes(from, &blobs), store.missing_bytes(from, &[module]) == 0)).await;
+        let load = services.sandbox.load();
+        let queued = load.running.saturating_add(load.waiting);
+        let rate = rate_under_load(self.base_rate()?, queued, load.slots);
+        let quote = Quote { rate, expires: now().plus_ms(QUOTE_VALID_MS) };
+        let quote = Signed::new(quote, &services.ledger.context(), &services.host_key.get());
+        let is_compiled = has_module && services.sandbox.is_compiled(&module.hash);
+        Ok(HostOffer { quote, slots: load.slots, queued, missing_bytes, is_compiled })
+    }
+
+    /// Starts or continues a run, and waits briefly for its result.
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        from: &NodeRecord,
+        request: RunRequest,
+    ) -> Result<TaskAnswer, TaskRefusal> {
+        let (order, backing) = (request.order.message, self.admit(from, &request).await?);
+        let terms =
+            Terms { order, task: backing.escrow.task, is_fixed_price: backing.payee.is_some(), heard: monotonic() };
+        let run = self.start_or_continue(from, request, &backing, terms)?;
+        let mut outcome = run.outcome.subscribe();
+        let is_unfunded = || !terms.is_fixed_price && run.meter.used() >= fuel_for(run.rate, order.limit);
+        tokio::select! {
+            _ = outcome.wait_for(Option::is_some) => {}
+            () = run.meter.paused() => {}
+            () = sleep(HOLD) => {}
+        }
+        let outcome = run.outcome.borrow().clone();
+        match outcome {
+            Some(outcome) => self.conclude(&run, &terms, outcome).await,
+            None if run.meter.is_paused() && is_unfunded() => {
+                Ok(TaskAnswer::NeedsFunds(job_price(run.rate, run.meter.used()).max(Uftns(order.limit.0 + 1))))
+            }
+            None => Ok(TaskAnswer::Running { fuel: run.meter.used() }),
+        }
+    }
+
+    pub(crate) fn cancel(&self, from: NodeId, id: RunId) {
+        let mut runs = self.runs();
+        if let Some(run) = runs.get(&(from, id)) {
+            runs.remove_unpaid(&run);
+        }
+    }
+
+    /// Returns the key of the output that `release` paid for. Only the node that made the payment gets it.
+    pub(crate) async fn key(&self, from: &NodeRecord, release: TxId) -> Result<Hash, TaskRefusal> {
+        let (services, ledger) = (&self.services, &self.services.ledger);
+        ledger.wait_final(&release, LEDGER_WAIT).await?;
+        let proof = ledger.receipt(&release).map_err(|error| TaskRefusal::Failed(error.to_string()))?;
+        match proof.map(|proof| (proof.transaction.tx.account, proof.transaction.tx.op, proof.outcome)) {
+            Some((payer, Operation::EscrowRelease(paid), TxOutcome::Executed { effect: Effect::PartReleased(released), .. }))
+// A quota that was reserved after the order could have cut the price.
+if payer == from.account && paid.receipt.report.host == services.me() && released.price.base >= paid.receipt.report.price =>
+            {
+                let report = &paid.receipt.report;
+                self.runs().on_paid(Slot { escrow: paid.escrow, index: report.part }, report.input);
+                Ok(output_key(&services.identity.transport_key(), &paid.escrow, report))
+            }
+            _ => Err(TaskRefusal::Unavailable(format!("transaction {release} is not a final payment of this host's price"))),
+        }
+    }
+
+    /// Returns the most recent deliveries, newest first.
+    pub(crate) fn deliveries(&self) -> Vec<HostedPart> {
+        self.runs().deliveries()
+    }
+
+    /// Checks what must hold for every order of a run, and returns the order's escrow.
+    async fn admit(&self, from: &NodeRecord, request: &RunRequest) -> Result<Backing, TaskRefusal> {
+        let (services, order, work) = (&self.services, &request.order.message, &request.work);
+        self.check_accepting()?;
+        if !request.order.is_signed_by(&from.host_key, &services.ledger.context()) {
+            return Err(TaskRefusal::Unavailable(
+                "the order is not signed with the requester's current key".to_owned(),
+            ));
+        }
+        let is_own = services
+            .ledger
+            .roster()
+            .agents
+            .get(&order.agent)
+            .is_some_and(|agent| agent.node == services.me() && agent.capabilities.contains(work.capability()));
+        let is_consistent = order.run.work == work.hash()
+            && request.ticket.owner == from.id
+            && !matches!(work, Work::Call(call) if call.agent != order.agent);
+        if !is_own || !is_consistent {
+            return Err(TaskRefusal::Declined(format!("agent {} on this host cannot do this work", order.agent)));
+        }
+        if services.mesh.sectors().quarantined().contains(&order.agent) {
+            return Err(TaskRefusal::Unavailable(format!("agent {} is quarantined", order.agent)));
+        }
+        self.executor.check_not_frozen(order.agent)?;
+        let backing = self.backing(&order.slot.escrow).await?;
+        backing.covers(order, work, from.account, services.account())?;
+        Ok(backing)
+    }
+
+    fn start_or_continue(
+        self: &Arc<Self>,
+        from: &NodeRecord,
+        request: RunRequest,
+        backing: &Backing,
+        terms: Terms,
+    ) -> Result<Arc<Run>, TaskRefusal> {
+        let (key, mut runs) = ((from.id, terms.order.run), self.runs());
+        if let Some(run) = runs.get(&key) {
+            run.set_terms(terms);
+            return Ok(run);
+        }
+        let rate = self.agree_on_rate(&request, backing)?;
+        let least = request.work.price(rate, 0, None);
+        if terms.order.limit < least && !terms.is_fixed_price {
+            return Err(TaskRefusal::Declined(format!(
+                "the price is at least {least}, but the limit is {}",
+                terms.order.limit
+            )));
+        }
+        let run = Arc::new(Run::new(key, from.account, request.work.clone(), rate, terms));
+        runs.insert(&run, self.services.sandbox.load().slots)?;
+        spawn("task-run", Arc::clone(self).attend(Arc::clone(&run), request));
+        Ok(run)
+    }
+
+    /// Checks that this host does the work at the order's rate. Returns the rate that it charges.
+    fn agree_on_rate(&self, request: &RunRequest, backing: &Backing) -> Result<Uftns, TaskRefusal> {
+        let (services, offered) = (&self.services, request.order.message.rate);
+        let below_price = || TaskRefusal::Declined("the escrow's quota pays less than this host's price".to_owned());
+        match &request.work {
+            Work::Job(job) => {
+                self.executor.check_limits(job)?;
+                let key = services.host_key.get().public();
+                let quote = request.quote.filter(|quote| quote.is_signed_by(&key, &services.ledger.context()));
+                if !quote.is_some_and(|quote| quote.message.rate == offered && now() < quote.message.expires) {
+                    return Err(TaskRefusal::Unavailable("the order has no valid quote".to_owned()));
+                }
+                match backing.quota_price.map(|price| reference_rate(price.0)) {
+                    Some(cap) if cap < self.base_rate()? => Err(below_price()),
+                    cap => Ok(cap.map_or(offered, |cap| cap.min(offered))),
+                }
+            }
+            Work::Call(call) => {
+                // The requester's registry may be a few seconds old, and another program may now have this agent id.
+                let row = services.attached.row(call.agent);
+                let row =
+                    row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
+                let absent = || TaskRefusal::Unavailable(format!("{} is no longer attached at this price", call.name));
+                let (rate, caller) = (row.ok_or_else(absent)?.price_uftns, backing.escrow.opener);
+                if !services.attached.allows(call.agent, &caller) {
+                    return Err(TaskRefusal::Declined(format!(
+                        "the owner of {} does not allow calls from account {caller}",
+                        call.name
+                    )));
+                }
+                if call.input.size > INPUT_BYTES_MAX as u64 {
+                    return Err(TaskRefusal::Invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
+                }
+                Ok(rate)
+            }
+        }
+    }
+
+    /// Carries out a run, and keeps its result until it is paid or abandoned.
+    async fn attend(self: Arc<Self>, run: Arc<Run>, request: RunRequest) {
+        let agent = request.order.message.agent;
+        let running = self.services.running.enter(agent);
+        let outcome = tokio::select! {
+            biased;
+            () = run.forgotten.cancelled() => Err(TaskRefusal::Unavailable("the run was cancelled".to_owned())),
+            () = self.services.shutdown.cancelled() => return,
+            refusal = self.executor.frozen(agent) => Err(refusal),
+            refusal = self.abandoned(&run) => Err(refusal),
+            outcome = self.perform(&run, request) => outcome,
+        };
+        drop(running);
+        run.ended.get_or_init(monotonic);
+        run.outcome.send_replace(Some(outcome));
+        tokio::select! {
+            () = run.forgotten.cancelled() => return,
+            () = self.services.shutdown.cancelled() => return,
+            () = sleep(KEEP) => {}
+        }
+        self.runs().remove_unpaid(&run);
+    }
+
+    async fn perform(&self, run: &Run, RunRequest { order, ticket, stdin, .. }: RunRequest) -> Outcome {
+        let (services, order, started_us) = (&self.services, order.message, monotonic_us());
+        let (blobs, requester) = (services.blobs.clone(), run.key.0);
+        let _stdin = match stdin.filter(|bytes| bytes.len() as u64 <= INLINE_BYTES_MAX) {
+            Some(bytes) => Some(blocking(move || blobs.put(requester, &bytes)).await?),
+            None => None,
+        };
+        let inputs = self.executor.fetch(&run.work, &ticket).await?;
+        let fetch_us = monotonic_us().saturating_sub(started_us);
+        let me =
+            services.node(services.me()).ok_or_else(|| TaskRefusal::Failed("the host is not registered".to_owned()))?;
+        let priority = services.ledger.read(|state| query::standing(state, &order.slot.escrow, &me))?;
+        let finished = self.executor.run(order.run, &run.work, &inputs, run.meter.clone(), priority).await;
+        // A job's failure does not count against the agent, because any requester can send a job that fails.
+        match (&finished, &run.work) {
+            (Ok(_), Work::Job(_)) => services.arrival.note_outcome(order.agent, true),
+            (Err(TaskRefusal::Failed(_) | TaskRefusal::Invalid(_) | TaskRefusal::Exited { .. }), Work::Call(_)) => {
+                services
+                    .arrival
+                    .suspect(Suspicion::new(order.agent, Observation::Failure { escrow: order.slot.escrow }));
+            }
+            _ => {}
+        }
+        Ok((finished?, fetch_us))
+    }
+
+    /// Returns once the run will not be paid.
+    async fn abandoned(&self, run: &Run) -> TaskRefusal {
+        let mut funded = monotonic();
+        loop {
+            sleep(CHECK_EVERY).await;
+            let order = run.terms().order;
+            let backing = self.services.ledger.read(|state| Backing::read(state, &order.slot.escrow));
+            let covered =
+                backing.ok().flatten().map(|it| it.covers(&order, &run.work, run.account, self.services.account()));
+            // The requester of a paused job may close the escrow in order to open a larger one.
+            if !run.meter.is_paused() {
+                if let Some(Err(refusal)) = covered {
+                    return refusal;
+                }
+                funded = monotonic();
+            }
+            let waited_ms = run.silent_ms().max(monotonic().since_ms(funded));
+            if matches!(run.work, Work::Job(_)) && waited_ms > SILENCE_MAX_MS {
+                return TaskRefusal::Unavailable(
+                    "the host stopped the job while it waited for the requester".to_owned(),
+                );
+            }
+        }
+    }
+
+    /// Answers the requester of a run that has ended.
+    async fn conclude(&self, run: &Arc<Run>, terms: &Terms, outcome: Outcome) -> Result<TaskAnswer, TaskRefusal> {
+        let (finished, fetch_us) = outcome.inspect_err(|_| self.runs().remove_unpaid(run))?;
+        let price = run.price(&finished, terms);
+        if price > terms.order.limit {
+            return Ok(TaskAnswer::NeedsFunds(price));
+        }
+        let mut latest = run.delivery.lock().await;
+        if let Some((_, delivery, _)) = latest.as_ref().filter(|(order, ..)| *order == terms.order) {
+            return Ok(TaskAnswer::Done(Box::new(delivery.clone())));
+        }
+        let delivered = if run.deliveries.fetch_add(1, Ordering::Relaxed) < DELIVERIES_MAX {
+            self.courier.deliver(run, terms, &finished, fetch_us).await
+        } else {
+            Err(TaskRefusal::Failed(format!("the result was delivered {DELIVERIES_MAX} times without payment")))
+        };
+        let (delivery, lease) = delivered.inspect_err(|_| self.runs().remove_unpaid(run))?;
+        *latest = Some((terms.order, delivery.clone(), lease));
+        self.runs().on_delivered(terms.order.slot, price);
+        Ok(TaskAnswer::Done(Box::new(delivery)))
+    }
+
+    /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind the requester.
+    async fn backing(&self, id: &EscrowId) -> Result<Backing, TaskRefusal> {
+        let (ledger, mut finals) = (&self.services.ledger, self.services.ledger.finals());
+        let found = timeout(LEDGER_WAIT, async {
+            loop {
+                let backing = ledger.read(|state| Backing::read(state, id))?;
+                if backing.is_some() || finals.changed().await.is_err() {
+                    return Ok::<_, TaskRefusal>(backing);
+                }
+            }
+        });
+        let missing = || TaskRefusal::Unavailable(format!("escrow {id} is not final on the host's ledger"));
+        found.await.unwrap_or(Ok(None))?.ok_or_else(missing)
+    }
+
+    fn check_accepting(&self) -> Result<(), TaskRefusal> {
+        let disabled = || TaskRefusal::Declined("the host does not accept tasks (`tasks.enabled` is false)".to_owned());
+        self.services.settings.enabled.then_some(()).ok_or_else(disabled)?;
+        self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(TaskRefusal::Declined(full)))
+    }
+
+    /// Returns the rate of this host when it is idle.
+    fn base_rate(&self) -> Result<Uftns, TaskRefusal> {
+        Ok(Uftns(self.services.reference_rate()?.0.saturating_mul(self.services.settings.price_percent) / 100))
+    }
+
+    fn runs(&self) -> MutexGuard<'_, Runs> {
+        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,112 @@
+//! One run on a host, from the first order until it is paid or abandoned.
+
+use std::sync::atomic::AtomicU32;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::{AccountId, Hash, TimeMs, Uftns};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_sandbox::FuelMeter;
+use mesh30k_tasks_core::order::{Order, Work, fuel_for};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::executor::Finished;
+use crate::refusal::TaskRefusal;
+use crate::wire::{Delivery, RunKey};
+
+/// The result of a run, and the time spent fetching its inputs in microseconds.
+pub(super) type Outcome = Result<(Finished, u64), TaskRefusal>;
+
+/// The latest order for a run, as the host accepted it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms {
+    pub(super) order: Order,
+    /// The task id in the order's escrow.
+    pub(super) task: Hash,
+    /// True if the host agreed on the price beforehand, in a listing or a bid. The limit is then not a reason to pause.
+    pub(super) is_fixed_price: bool,
+    /// When the requester last asked about the run.
+    pub(super) heard: TimeMs,
+}
+
+/// A run on this host.
+pub(super) struct Run {
+    pub(super) key: RunKey,
+    /// The account of the requester's node.
+    pub(super) account: AccountId,
+    pub(super) work: Work,
+    /// The rate is fixed by the first order.
+    pub(super) rate: Uftns,
+    pub(super) meter: FuelMeter,
+    pub(super) outcome: watch::Sender<Option<Outcome>>,
+    /// The delivery for the latest order, with the lease of its encrypted output.
+    pub(super) delivery: tokio::sync::Mutex<Option<(Order, Delivery, Option<Lease>)>>,
+    /// Number of deliveries so far.
+    pub(super) deliveries: AtomicU32,
+    pub(super) started: TimeMs,
+    pub(super) ended: OnceLock<TimeMs>,
+    /// Cancelled when the host forgets the run.
+    pub(super) forgotten: CancellationToken,
+    terms: Mutex<Terms>,
+}
+
+impl Run {
+    pub(super) fn new(key: RunKey, account: AccountId, work: Work, rate: Uftns, terms: Terms) -> Self {
+        let run = Self {
+            key,
+            account,
+            work,
+            rate,
+            meter: FuelMeter::new(0),
+            outcome: watch::Sender::new(None),
+            delivery: tokio::sync::Mutex::default(),
+            deliveries: AtomicU32::new(0),
+            started: monotonic(),
+            ended: OnceLock::new(),
+            forgotten: CancellationToken::new(),
+            terms: Mutex::new(terms),
+        };
+        run.set_terms(terms);
+        run
+    }
+
+    pub(super) fn terms(&self) -> Terms {
+        *self.lock_terms()
+    }
+
+    /// Replaces the order, and lets a paused job continue if the new limit pays for more fuel.
+    pub(super) fn set_terms(&self, terms: Terms) {
+        *self.lock_terms() = terms;
+        self.meter.grant(if terms.is_fixed_price { u64::MAX } else { fuel_for(self.rate, terms.order.limit) });
+    }
+
+    /// Returns how long the requester has been silent, in milliseconds.
+    pub(super) fn silent_ms(&self) -> u64 {
+        monotonic().since_ms(self.terms().heard)
+    }
+
+    /// Returns the size of the output that waits for payment, in bytes.
+    pub(super) fn output_bytes(&self) -> u64 {
+        if let Some(Ok((finished, _))) = &*self.outcome.borrow() { finished.output.blob().size } else { 0 }
+    }
+
+    /// Returns the time that a job has occupied this host, in milliseconds. It includes compiling and pauses. Calls to
+    /// attached agents do not count, because a person may take hours.
+    pub(super) fn occupied_ms(&self) -> u64 {
+        match (&self.work, &*self.outcome.borrow()) {
+            (Work::Call(_), _) | (_, Some(Err(TaskRefusal::Busy(_)))) => 0,
+            (Work::Job(_), _) => self.ended.get().copied().unwrap_or_else(monotonic).since_ms(self.started).max(1),
+        }
+    }
+
+    /// Returns the price of a finished run.
+    pub(super) fn price(&self, finished: &Finished, terms: &Terms) -> Uftns {
+        let price = self.work.price(self.rate, finished.fuel, finished.usage);
+        if terms.is_fixed_price { price.min(terms.order.limit) } else { price }
+    }
+
+    fn lock_terms(&self) -> MutexGuard<'_, Terms> {
+        self.terms.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

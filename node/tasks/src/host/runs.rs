@@ -1,0 +1,107 @@
+//! The table of a host's runs, and the accounting of paid and unpaid work.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use mesh30k_ledger::types::{EscrowId, Hash, SpanMs, Uftns};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::credit::Credit;
+use mesh30k_tasks_core::order::{Slot, Work};
+
+use super::run::Run;
+use crate::refusal::TaskRefusal;
+use crate::wire::RunKey;
+
+/// Maximum number of runs that are in progress or wait for payment.
+const RUNS_MAX: usize = 1_024;
+/// Maximum number of such runs for one requester.
+const RUNS_PER_REQUESTER_MAX: usize = 256;
+/// Number of recent deliveries that `mesh30k why` can report.
+const DELIVERIES_MAX: usize = 1_024;
+/// Maximum number of one requester's jobs in progress, per sandbox slot. It bounds the work that the requester can start
+/// before its credit is checked again.
+const JOBS_PER_SLOT_MAX: usize = 4;
+/// A requester with this many bytes of unpaid output gets no further runs.
+const UNPAID_BYTES_MAX: u64 = 1 << 30;
+
+/// A part that this host has delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostedPart {
+    pub escrow: EscrowId,
+    /// The index of the part in the escrow.
+    pub part: u32,
+    pub price: Uftns,
+    /// True once the requester has shown the payment to this host.
+    pub is_paid: bool,
+}
+
+/// The runs of a host.
+#[derive(Default)]
+pub(super) struct Runs {
+    runs: BTreeMap<RunKey, Arc<Run>>,
+    credit: Credit,
+    /// Newest first.
+    deliveries: VecDeque<HostedPart>,
+}
+
+impl Runs {
+    pub(super) fn get(&self, key: &RunKey) -> Option<Arc<Run>> {
+        self.runs.get(key).cloned()
+    }
+
+    /// Adds a run if the limits allow it. `slots` is the number of jobs that the sandbox runs at once.
+    pub(super) fn insert(&mut self, run: &Arc<Run>, slots: u32) -> Result<(), TaskRefusal> {
+        let own = || self.runs.values().filter(|other| other.key.0 == run.key.0);
+        let is_job = |run: &Run| matches!(run.work, Work::Job(_));
+        let jobs = own().filter(|other| is_job(other) && other.ended.get().is_none()).count();
+        if self.runs.len() >= RUNS_MAX
+            || own().count() >= RUNS_PER_REQUESTER_MAX
+            || own().map(|other| other.output_bytes()).sum::<u64>() >= UNPAID_BYTES_MAX
+            || is_job(run) && jobs >= JOBS_PER_SLOT_MAX * slots as usize
+        {
+            return Err(TaskRefusal::Busy("the host has too many runs in progress".to_owned()));
+        }
+        match self.credit.wait_ms(&run.account, monotonic()) {
+            wait_ms @ 1.. if is_job(run) => Err(TaskRefusal::Declined(format!(
+                "account {} has left too much work on this host unpaid; try again in {}",
+                run.account,
+                SpanMs(wait_ms)
+            ))),
+            _ => {
+                self.runs.insert(run.key, Arc::clone(run));
+                Ok(())
+            }
+        }
+    }
+
+    /// Forgets a run that was not paid. This also stops it.
+    pub(super) fn remove_unpaid(&mut self, run: &Arc<Run>) {
+        if self.runs.get(&run.key).is_some_and(|current| Arc::ptr_eq(current, run)) {
+            self.runs.remove(&run.key);
+            self.credit.on_unpaid(run.account, run.occupied_ms(), monotonic());
+        }
+        run.forgotten.cancel();
+    }
+
+    pub(super) fn on_delivered(&mut self, slot: Slot, price: Uftns) {
+        self.deliveries.truncate(DELIVERIES_MAX - 1);
+        self.deliveries.push_front(HostedPart { escrow: slot.escrow, part: slot.index, price, is_paid: false });
+    }
+
+    /// Forgets the run of `work` that was paid from `slot`.
+    pub(super) fn on_paid(&mut self, slot: Slot, work: Hash) {
+        if let Some(part) = self.deliveries.iter_mut().find(|it| (it.escrow, it.part) == (slot.escrow, slot.index)) {
+            part.is_paid = true;
+        }
+        let key =
+            self.runs.values().find(|run| run.key.1.work == work && run.terms().order.slot == slot).map(|run| run.key);
+        if let Some(run) = key.and_then(|key| self.runs.remove(&key)) {
+            self.credit.on_paid(&run.account, run.occupied_ms());
+            run.forgotten.cancel();
+        }
+    }
+
+    pub(super) fn deliveries(&self) -> Vec<HostedPart> {
+        self.deliveries.iter().copied().collect()
+    }
+}

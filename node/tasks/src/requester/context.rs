@@ -1,0 +1,82 @@
+//! What all tasks of a requester share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_blobs::Ticket;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::lanes;
+use mesh30k_tasks_core::order::Work;
+
+use super::memory::Memory;
+use crate::executor::Executor;
+use crate::refusal::TaskRefusal;
+use crate::services::{Services, blocking};
+use crate::verifier::Verifier;
+use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
+
+/// Maximum length of a refusal from another node, in characters.
+const REFUSAL_CHARS_MAX: usize = 4_096;
+
+/// The services and the memory that all tasks share.
+pub(super) struct Context {
+    pub(super) services: Arc<Services>,
+    pub(super) executor: Arc<Executor>,
+    pub(super) verifier: Arc<Verifier>,
+    pub(super) memory: Memory,
+}
+
+/// The reason why a call to another node has no useful answer.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error("not reachable: {0}")]
+    Unreachable(String),
+    #[error(transparent)]
+    Refused(#[from] TaskRefusal),
+}
+
+impl Context {
+    /// Sends a request on the task lane.
+    pub(super) async fn call(&self, node: NodeId, call: &TaskCall, timeout: Duration) -> Result<TaskAnswer, CallError> {
+        let peer = self.services.ledger.roster().peer_of(node);
+        let peer = peer.ok_or_else(|| CallError::Unreachable("the node is not registered".to_owned()))?;
+        let bytes = self.services.control.request(peer, lanes::TASK, Bytes::from(encode(call)), timeout).await;
+        let bytes = bytes.map_err(|error| CallError::Unreachable(error.to_string()))?;
+        match decode(&bytes, MESSAGE_BYTES_MAX) {
+            Ok(TaskAnswer::Refused(refusal)) => Err(printable(refusal).into()),
+            Ok(answer) => Ok(answer),
+            Err(error) => Err(TaskRefusal::Declined(format!("malformed answer: {error}")).into()),
+        }
+    }
+
+    /// Lets another node fetch the files of `work`.
+    pub(super) fn ticket(&self, grantee: NodeId, work: &Work, valid: Duration) -> Ticket {
+        let trees: Vec<_> = work.mounts().iter().map(|mount| mount.tree).collect();
+        self.services.blobs.ticket(grantee, &work.files(), &trees, valid)
+    }
+
+    pub(super) async fn save_memory(self: &Arc<Self>) {
+        let context = Arc::clone(self);
+        blocking(move || context.memory.save()).await;
+    }
+}
+
+impl CallError {
+    pub(super) fn unexpected_answer() -> Self {
+        TaskRefusal::Declined("the answer does not fit the request".to_owned()).into()
+    }
+}
+
+/// Shortens a refusal and removes control characters, because it is stored in the journal and shown on terminals.
+fn printable(mut refusal: TaskRefusal) -> TaskRefusal {
+    let (TaskRefusal::Busy(text)
+    | TaskRefusal::Unavailable(text)
+    | TaskRefusal::Declined(text)
+    | TaskRefusal::Failed(text)
+    | TaskRefusal::Invalid(text)
+    | TaskRefusal::Exited { stderr: text, .. }) = &mut refusal;
+    *text = text.chars().filter(|letter| !letter.is_control() || *letter == '\n').take(REFUSAL_CHARS_MAX).collect();
+    refusal
+}

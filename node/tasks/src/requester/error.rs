@@ -1,0 +1,33 @@
+//! Errors of task commands.
+
+use mesh30k_ledger::state::StateError;
+
+use crate::attached::TokenError;
+
+/// The reason why a command on a task was refused.
+#[derive(Debug, thiserror::Error)]
+pub enum TaskError {
+    /// The request is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The task, its output or the agent that it names does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The request does not fit the task's state, or is ambiguous.
+    #[error("{0}")]
+    Conflict(String),
+    /// The paying account has too little money.
+    #[error("{0}")]
+    Funds(String),
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// The node cannot do this now.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<StateError> for TaskError {
+    fn from(error: StateError) -> Self {
+        Self::Unavailable(format!("cannot read the ledger: {error}"))
+    }
+}

@@ -1,0 +1,227 @@
+//! Opens and closes a task's escrows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_chain::{Executed, VALIDITY_MS, WalletError};
+use mesh30k_ledger::features::escrow::EscrowStatus;
+use mesh30k_ledger::operation::{DeclarePurpose, EscrowCancel, EscrowOpen, Operation};
+use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{EscrowId, Hash, TimeMs, Uftns};
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::funds::{ESCROW_MS, EscrowSize, Need, Step};
+use mesh30k_tasks_core::order::Slot;
+use mesh30k_tasks_core::record::Event;
+use tokio::time::sleep;
+
+use super::context::Context;
+use super::stored_task::StoredTask;
+use crate::services::{blocking, now};
+
+/// Delay between attempts to close an escrow. It doubles up to the maximum.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// Part of the balance that is not locked, so that the node can pay the fee of each release.
+const FEE_PER_PART: u64 = 100;
+
+/// The reason why a part has no slot.
+#[derive(Debug)]
+pub(super) enum FundingError {
+    /// The ledger does not answer now.
+    Unavailable(String),
+    /// The task cannot pay for the part.
+    Short(String),
+}
+
+/// A slot that a part holds until this value is dropped.
+pub(super) struct HeldSlot {
+    task: Arc<StoredTask>,
+    pub(super) slot: Slot,
+    /// The highest price that the slot pays.
+    pub(super) limit: Uftns,
+}
+
+/// Manages the money of one task. Clones share the same state.
+#[derive(Clone)]
+pub(super) struct Funding {
+    pub(super) context: Arc<Context>,
+    pub(super) task: Arc<StoredTask>,
+}
+
+impl Drop for HeldSlot {
+    fn drop(&mut self) {
+        self.task.change(|record| record.funds.give_back(&self.slot));
+    }
+}
+
+impl Funding {
+    /// Returns a slot that pays at least `need.least`, and opens an escrow for it if necessary.
+    pub(super) async fn acquire(&self, need: Need) -> Result<HeldSlot, FundingError> {
+        // A separate task finishes a transaction even if the caller loses interest. It then drops the slot.
+        let (funding, (sender, receiver)) = (self.clone(), tokio::sync::oneshot::channel());
+        spawn("task-funding", async move {
+            let _turn = funding.task.funding.lock().await;
+            while !sender.is_closed() {
+                if let Some(outcome) = funding.step(need).await.transpose() {
+                    drop(sender.send(outcome));
+                    return;
+                }
+            }
+        });
+        receiver.await.unwrap_or_else(|_| Err(FundingError::Unavailable("the node is shutting down".to_owned())))
+    }
+
+    /// Closes all escrows of a task that has ended, and refunds its spending token. Returns only when that is done.
+    pub(super) async fn settle(&self) {
+        let mut pause = RETRY_MIN;
+        loop {
+            let turn = self.task.funding.lock().await;
+            let escrows = self.task.record().funds.to_close();
+            let closed =
+                futures::future::join_all(escrows.into_iter().map(|(id, signed)| self.close(id, signed))).await;
+            drop(turn);
+            let Some(error) = closed.into_iter().find_map(Result::err) else { break };
+            tracing::debug!(?error, "cannot close an escrow yet");
+            sleep(pause).await;
+            pause = RETRY_MAX.min(2 * pause);
+        }
+        if let Some((token, charged)) = self.task.submission.token {
+            let (bill, tokens) = (self.task.record().bill(), self.context.services.tokens.clone());
+            let unspent = Uftns(charged.0.saturating_sub(bill.cost_uftns.0).saturating_sub(bill.fees_uftns.0));
+            // The journal comes first, so that a crash cannot cause a second refund.
+            if let Err(error) = self.task.journal.append(now(), &Event::Settled) {
+                tracing::warn!(%error, %unspent, "cannot write a task's journal; its token is not refunded");
+            } else if let Err(error) = blocking(move || tokens.refund(token, unspent)).await {
+                tracing::warn!(%error, %unspent, "cannot refund a spending token");
+            }
+        }
+        self.task.log(Event::Settled);
+    }
+
+    /// Takes one step towards a slot. Returns `None` if another step is needed.
+    async fn step(&self, need: Need) -> Result<Option<HeldSlot>, FundingError> {
+        let (ledger, payer, mut changes) =
+            (&self.context.services.ledger, self.task.submission.payer, self.task.changes());
+        // A restart or a timeout may have hidden that an escrow was opened.
+        let unconfirmed = self.task.record().funds.unconfirmed();
+        for id in unconfirmed {
+            if ledger.read(|state| query::escrow(state, &id)).map_err(unavailable)?.is_some() {
+                self.task.log(Event::EscrowOpened { id });
+            }
+        }
+        let balance =
+            ledger.read(|state| query::account(state, &payer)).map_err(unavailable)?.unwrap_or_default().balance;
+        let (module, _) = self.task.submission.program();
+        let reserve = |amount| {
+            let reserve = ledger.read(|state| query::needed_reserve(state, &payer, amount, &module));
+            reserve.map_or(Uftns(u64::MAX), |reserve| reserve.total())
+        };
+        let (step, room, max_cost) = {
+            let mut record = self.task.record();
+            let (room, parts_left) = (record.room(), record.parts_left());
+            let fees = if record.mandate().is_some() { 0 } else { FEE_PER_PART * (u64::from(parts_left).min(128) + 2) };
+            let affordable = room.min(Uftns(balance.0.saturating_sub(fees)));
+            (record.funds.step(need, affordable, parts_left, reserve, now()), room, record.max_cost())
+        };
+        match step {
+            Step::Take(slot, limit) => return Ok(Some(HeldSlot { task: Arc::clone(&self.task), slot, limit })),
+            Step::Open(size) if self.task.submission.spec.options.escrow.is_none() => self.open(size).await?,
+            Step::Close(id) => self.close(id, TimeMs(0)).await?,
+            Step::Wait => _ = tokio::time::timeout(RETRY_MIN, changes.changed()).await,
+            Step::Open(_) | Step::Short => {
+                let (needed, id) = (Uftns(need.least.0.saturating_add(reserve(need.least).0)), self.task.id().short());
+                let key = if self.task.record().mandate().is_some() { " --key KEY" } else { "" };
+                return Err(FundingError::Short(match self.task.submission.spec.options.escrow {
+                    Some(escrow) => format!("escrow {escrow} has no unpaid part that covers a price of {}", need.least),
+                    None if needed > room => format!(
+                        "the next part costs at least {needed}, but only {room} is left of the limit of {max_cost}; \
+                         continue with `mesh30k task retry {id} --max-cost AMOUNT{key}`"
+                    ),
+                    None => format!(
+                        "the next part costs at least {needed} plus fees, but account {payer} has {balance}; fund it and \
+                         run `mesh30k task retry {id}`, or run the task for free with --local"
+                    ),
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn open(&self, size: EscrowSize) -> Result<(), FundingError> {
+        let ((module, capability), mandate) = (self.task.submission.program(), self.task.record().mandate().cloned());
+        let open = EscrowOpen {
+            task: self.task.id(),
+            module,
+            capability,
+            parts: size.slots,
+            amount_per_part: size.amount,
+            reserve_per_part: size.reserve,
+            release_deadline: now().plus_ms(ESCROW_MS),
+            mandate,
+        };
+        let mut signed = None;
+        let executed = self.transact(Operation::EscrowOpen(open), |id| {
+            if let Some(id) = signed.replace(id) {
+                self.task.log(Event::EscrowClosed { id });
+            }
+            self.task.log(Event::EscrowSigned { id, size });
+        });
+        let escrow = match (executed.await, signed) {
+            (Ok(Executed { id, outcome: Outcome::Executed { .. }, .. }), _) => id,
+            (Err(error @ WalletError::Unresolved { .. }), _) => return Err(unavailable(error)),
+            (failure, signed) => {
+                signed.into_iter().for_each(|id| self.task.log(Event::EscrowClosed { id }));
+                return Err(match failure {
+                    Ok(executed) => FundingError::Short(format!("cannot open an escrow: {}", executed.outcome)),
+                    Err(error @ WalletError::CannotPay { .. }) => FundingError::Short(error.to_string()),
+                    Err(error) => unavailable(error),
+                });
+            }
+        };
+        self.task.log(Event::EscrowOpened { id: escrow });
+        if let Some(purpose) = self.task.submission.spec.options.purpose {
+            self.transact(Operation::DeclarePurpose(DeclarePurpose { escrow, purpose }), |_| ())
+                .await
+                .map_err(unavailable)?;
+        }
+        Ok(())
+    }
+
+    /// Cancels an escrow whose opening transaction was signed at `signed`, unless it is closed or can no longer open.
+    async fn close(&self, id: EscrowId, signed: TimeMs) -> Result<(), FundingError> {
+        let ledger = &self.context.services.ledger;
+        let status = || {
+            ledger.read(|state| query::escrow(state, &id)).map(|escrow| escrow.map(|it| it.status)).map_err(unavailable)
+        };
+        if status()? == Some(EscrowStatus::Open) {
+            self.transact(Operation::EscrowCancel(EscrowCancel { escrow: id }), |_| ()).await.map_err(unavailable)?;
+        }
+        let has_executed = || ledger.wallet().executed(&id).map(|executed| executed.is_some()).map_err(unavailable);
+        match status()? {
+            Some(EscrowStatus::Open) => Err(unavailable(format!("the ledger did not cancel escrow {id}"))),
+            None if now().since_ms(signed) < 2 * VALIDITY_MS && !has_executed()? => {
+                Err(unavailable(format!("escrow {id} may still open")))
+            }
+            _ => {
+                self.task.log(Event::EscrowClosed { id });
+                Ok(())
+            }
+        }
+    }
+
+    /// Executes an operation from the node's account, and adds its fee to the task's bill.
+    pub(super) async fn transact(
+        &self,
+        op: Operation,
+        on_signed: impl FnMut(Hash) + Send,
+    ) -> Result<Executed, WalletError> {
+        let executed = self.context.services.ledger.wallet().execute(op, on_signed).await?;
+        self.task.log(Event::FeePaid(executed.fee));
+        Ok(executed)
+    }
+}
+
+fn unavailable(error: impl ToString) -> FundingError {
+    FundingError::Unavailable(error.to_string())
+}

@@ -1,0 +1,163 @@
+//! What a requester remembers across tasks: its trust in hosts, the owners of agent names, and earlier results.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use hashlink::LruCache;
+use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_tasks_core::spec::Verify;
+use mesh30k_tasks_core::status::PartResult;
+use mesh30k_tasks_core::trust::Trust;
+use mesh30k_types::agent_name::AgentName;
+use serde::{Deserialize, Serialize};
+
+use crate::services::now;
+
+const FILE: &str = "trust.json";
+/// Maximum number of results in the cache.
+const RESULTS_MAX: usize = 100_000;
+/// Maximum number of pinned names. Pins are never evicted, because that would free the name for an impostor.
+const PINS_MAX: usize = 10_000;
+
+/// The requester's memory.
+pub(super) struct Memory {
+    path: PathBuf,
+    known: Mutex<Known>,
+    /// Serialises writes of the file.
+    saving: Mutex<()>,
+    /// Results by job hash. After a restart, they are rebuilt from the tasks' journals.
+    results: Mutex<LruCache<Hash, Cached>>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Known {
+    hosts: BTreeMap<NodeId, Trust>,
+    pins: BTreeMap<AgentName, AccountId>,
+}
+
+struct Cached {
+    result: PartResult,
+    /// The strictest verification that the result satisfies.
+    verify: Verify,
+    at: TimeMs,
+}
+
+impl Memory {
+    pub(super) fn open(dir: &Path) -> Result<Self, FileError> {
+        let path = dir.join(FILE);
+        let (known, results) = (Mutex::new(private_file::load(&path)?), Mutex::new(LruCache::new(RESULTS_MAX)));
+        Ok(Self { path, known, saving: Mutex::default(), results })
+    }
+
+    pub(super) fn trust(&self, host: NodeId) -> Trust {
+        self.known().hosts.get(&host).copied().unwrap_or_default()
+    }
+
+    /// Records a matching result. Returns whether to call [`Self::save`]. Losing a few matches in a crash is harmless.
+    pub(super) fn on_match(&self, host: NodeId, price: Uftns) -> bool {
+        let mut known = self.known();
+        let trust = known.hosts.entry(host).or_default();
+        trust.on_match(price);
+        trust.matches.is_multiple_of(10)
+    }
+
+    pub(super) fn on_lie(&self, host: NodeId) {
+        self.known().hosts.entry(host).or_default().on_lie(now());
+    }
+
+    pub(super) fn pins(&self) -> Vec<(AgentName, AccountId)> {
+        self.known().pins.iter().map(|(name, owner)| (*name, *owner)).collect()
+    }
+
+    pub(super) fn pinned(&self, name: AgentName) -> Option<AccountId> {
+        self.known().pins.get(&name).copied()
+    }
+
+    /// Pins a name unless it is already pinned. Returns whether to call [`Self::save`].
+    pub(super) fn pin(&self, name: AgentName, owner: AccountId) -> bool {
+        let mut known = self.known();
+        let is_new = known.pins.len() < PINS_MAX && !known.pins.contains_key(&name);
+        if is_new {
+            known.pins.insert(name, owner);
+        }
+        is_new
+    }
+
+    /// Writes trust and pins to disk. This function blocks.
+    pub(super) fn save(&self) {
+        let _turn = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known().clone();
+        if let Err(error) = private_file::save(&self.path, &known) {
+            tracing::warn!(%error, "cannot save the trust in hosts and the pinned agent names");
+        }
+    }
+
+    /// Adds the result of a job that finished at `at`, in a task that used `verify`.
+    pub(super) fn remember(&self, job: Hash, result: &PartResult, verify: Verify, at: TimeMs) {
+        let Some(run) = result.run else { return };
+        let verify = if run.is_verified || run.payment.is_none() { Verify::Always } else { verify };
+        self.results().insert(job, Cached { result: result.clone(), verify, at });
+    }
+
+    /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has not lied since.
+    pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
+        let mut results = self.results();
+        let cached = results.get(job)?;
+        let has_lied = |host| self.trust(host).lied.is_some_and(|lied| lied >= cached.at);
+        let is_good = match (cached.verify, verify) {
+            (Verify::Always, _) => true,
+            (_, Verify::Always) | (Verify::Never, Verify::Sampled) => false,
+            _ => !cached.result.run.is_some_and(|run| has_lied(run.host)),
+        };
+        is_good.then(|| PartResult { run: None, ..cached.result.clone() })
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn results(&self) -> MutexGuard<'_, LruCache<Hash, Cached>> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::features::escrow::EnergyMethod;
+    use mesh30k_tasks_core::status::PartRun;
+    use mesh30k_types::blob::BlobRef;
+    use mesh30k_types::output::Exit;
+
+    use super::*;
+
+    #[test]
+    fn cache_never_weakens_verification_and_forgets_a_liars_unverified_results() {
+        let (dir, host) = (tempfile::tempdir().unwrap(), NodeId(2));
+        let memory = Memory::open(dir.path()).unwrap();
+        for (job, verify, is_verified) in
+            [(0, Verify::Sampled, true), (1, Verify::Sampled, false), (2, Verify::Never, false)]
+        {
+            let run = PartRun {
+                host,
+                agent: None,
+                fuel: 1,
+                wall_us: 1,
+                energy_mj: 1,
+                energy_method: EnergyMethod::Fuel,
+                carbon_ug: 1,
+                usage: None,
+                cost_uftns: Uftns(1),
+                payment: Some(Hash::ZERO),
+                is_verified,
+            };
+            let result = PartResult { output: BlobRef::of(b""), exit: Exit::Code(0), run: Some(run) };
+            memory.remember(Hash([job; 32]), &result, verify, TimeMs(1));
+        }
+        let hits = |verify| (0..3).filter(|job| memory.recall(&Hash([*job; 32]), verify).is_some()).count();
+        assert_eq!([Verify::Always, Verify::Sampled, Verify::Never].map(hits), [1, 2, 3]);
+        memory.on_lie(host);
+        assert_eq!([Verify::Always, Verify::Sampled, Verify::Never].map(hits), [1, 1, 1]);
+    }
+}

@@ -1,0 +1,27 @@
+//! The requester's side of a task.
+//!
+//! Each task has a journal and one driver. The driver surveys candidates and starts an attempt for each waiting part. An
+//! attempt takes a slot, follows the run and verifies its receipt. The first attempt that succeeds goes on to payment.
+//! When the task ends, the driver closes its escrows. Clients only read the task and send it commands, so they may come
+//! and go at any time.
+
+mod attempt;
+mod context;
+mod driver;
+mod error;
+mod funding;
+mod journal;
+mod memory;
+mod payment;
+mod proof;
+mod remote_run;
+mod stored_task;
+mod submission;
+mod survey;
+mod task;
+mod tasks;
+
+pub use error::TaskError;
+pub use task::Task;
+pub use tasks::FEE_RESERVE;
+pub(crate) use tasks::Tasks;

@@ -1,0 +1,263 @@
+//! Pays for an accepted execution and decrypts its output. Every step can be repeated after a restart.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use mesh30k_blobs::Lease;
+use mesh30k_chain::{Executed, WalletError};
+use mesh30k_ledger::operation::{Effect, EscrowRelease, Operation};
+use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Hash, TxId, Uftns};
+use mesh30k_membership_core::conflict::{Observation, Suspicion};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::order::Work;
+use mesh30k_tasks_core::record::{Accepted, Event, PartState};
+use mesh30k_tasks_core::spec::Program;
+use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
+use mesh30k_types::output::OutputIndex;
+use tokio::time::sleep;
+
+use super::attempt::Obtained;
+use super::context::CallError;
+use super::funding::Funding;
+use crate::refusal::TaskRefusal;
+use crate::seal::apply_to_blob;
+use crate::services::blocking;
+use crate::wire::{TaskAnswer, TaskCall};
+
+/// While at least this many parts wait, releases are sent together at this interval. They then share a block, and most of
+/// the cost of a payment is per block.
+const BATCH_BACKLOG_MIN: usize = 8;
+const BATCH_MS: u64 = 200;
+const KEY_TIMEOUT: Duration = Duration::from_secs(6);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How long the task waits for the ledger to take a payment.
+const LEDGER_WAIT_MS: u64 = 300_000;
+/// How long the task waits for the key of a job's output. After that, this node runs the job itself.
+const JOB_KEY_WAIT_MS: u64 = 3_000;
+/// How long the task waits for the key of an agent's answer. It is long enough for the host to restart.
+const CALL_KEY_WAIT_MS: u64 = 120_000;
+
+/// Completes one part. The error is the reason why the whole task fails. A retry of the task continues from there.
+pub(super) struct Payment {
+    pub(super) funding: Funding,
+    pub(super) part: u32,
+}
+
+impl Payment {
+    /// Stores what an attempt obtained and pays for it. Without `obtained`, continues from the part's stored state.
+    pub(super) async fn complete(&self, obtained: Option<Obtained>) -> Result<(), String> {
+        let _output = match obtained {
+            None => None,
+            Some(Obtained::Free(result, output)) => {
+                self.finish(result, output);
+                return Ok(());
+            }
+            Some(Obtained::Payable { execution, output, slot, run }) => {
+                let unstored =
+                    |error: &dyn ToString| format!("cannot store a result, so it was not paid: {}", error.to_string());
+                self.sync(&output).await.map_err(|error| unstored(&error))?;
+                let accepted = Event::Accepted { part: self.part, execution };
+                self.funding.task.log_durably(accepted).await.map_err(|error| unstored(&error))?;
+                run.keep();
+                drop(slot);
+                Some(output)
+            }
+        };
+        loop {
+            let state = self.funding.task.record().parts().get(self.part as usize).cloned();
+            match state {
+                Some(PartState::Accepted { execution, .. }) => self.pay(&execution).await?,
+                Some(PartState::Paid { execution, tx, cost }) => self.collect(&execution, tx, cost).await?,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Releases the execution's slot. Afterwards the part is paid or waits for another attempt.
+    async fn pay(&self, execution: &Accepted) -> Result<(), String> {
+        let (task, part, started) = (&self.funding.task, self.part, monotonic());
+        let release =
+            Operation::EscrowRelease(EscrowRelease { escrow: execution.slot.escrow, receipt: execution.receipt });
+        if task.record().waiting().len() >= BATCH_BACKLOG_MIN {
+            sleep(Duration::from_millis(BATCH_MS - started.0 % BATCH_MS)).await;
+        }
+        let mut rejection = None;
+        // An earlier transaction may have paid, even if a later one is rejected for that very reason.
+        while !self.find_payment() {
+            if let Some(Executed { id: tx, outcome, .. }) = rejection {
+                let escrow =
+                    self.funding.context.services.ledger.read(|state| query::escrow(state, &execution.slot.escrow));
+                // If the slot is released, a power loss or a full disk has lost the journal entry of the payment.
+                task.log(if escrow.ok().flatten().is_some_and(|escrow| escrow.is_released(execution.slot.index)) {
+                    Event::Paid { part, tx, cost: execution.receipt.report.price }
+                } else {
+                    Event::Dropped { part, reason: format!("the ledger did not pay the receipt: {outcome}") }
+                });
+                return Ok(());
+            }
+            match self.funding.transact(release.clone(), |tx| task.log(Event::ReleaseSigned { part, tx })).await {
+                Ok(executed) if self.record_payment(&executed) => break,
+                Ok(executed) => rejection = Some(executed),
+                Err(error @ WalletError::CannotPay { .. }) => return Err(error.to_string()),
+                Err(error) if monotonic().since_ms(started) > LEDGER_WAIT_MS || task.record().is_cancelling() => {
+                    return Err(format!("cannot pay for a result: {error}"));
+                }
+                Err(error) => {
+                    task.set_reason(Some(format!("waiting for the ledger: {error}")));
+                    sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks for a successful transaction among those that were signed for this part, and records it.
+    fn find_payment(&self) -> bool {
+        let state = self.funding.task.record().parts().get(self.part as usize).cloned();
+        let Some(PartState::Accepted { releases, .. }) = state else { return true };
+        let wallet = self.funding.context.services.ledger.wallet();
+        releases
+            .iter()
+            .filter_map(|tx| wallet.executed(tx).ok().flatten())
+            .any(|executed| self.record_payment(&executed))
+    }
+
+    fn record_payment(&self, executed: &Executed) -> bool {
+        let Outcome::Executed { effect: Effect::PartReleased(paid), .. } = &executed.outcome else { return false };
+        self.funding.task.log(Event::Paid { part: self.part, tx: executed.id, cost: paid.price.total });
+        true
+    }
+
+    /// Obtains the plain output of a paid execution. Afterwards the part is done or waits for another attempt.
+    async fn collect(&self, execution: &Accepted, tx: TxId, cost: Uftns) -> Result<(), String> {
+        let (services, report) = (&self.funding.context.services, execution.receipt.report);
+        let stored =
+            [services.me(), report.host].into_iter().find_map(|owner| services.blobs.get(owner, &execution.output));
+        let decrypted = match stored {
+            Some(output) if execution.is_verified => {
+                // The key is not needed, but the request tells the host that it was paid.
+                let (context, call) = (self.funding.context.clone(), TaskCall::Key { release: tx });
+                spawn("task-key", async move { context.call(report.host, &call, KEY_TIMEOUT).await.is_ok() });
+                Ok(output)
+            }
+            Some(sealed) => self.decrypt(execution, tx, sealed).await,
+            None => Err(TaskRefusal::Declined("the encrypted output is no longer stored".to_owned())),
+        };
+        let is_verified = execution.is_verified || decrypted.is_err();
+        let output = match (decrypted, &self.funding.task.submission.spec.program) {
+            (Ok(output), _) => output,
+            (Err(error), Program::Wasm(_)) => self.recompute(execution, &error).await?,
+            (Err(TaskRefusal::Declined(reason)), Program::Agent(_)) => {
+                self.funding.task.log(Event::Dropped { part: self.part, reason: reason.clone() });
+                return Err(format!("node {} was paid {cost}, but {reason}", report.host));
+            }
+            (Err(error), Program::Agent(_)) => return Err(format!("an answer is paid but still encrypted: {error}")),
+        };
+        let path = output.path().to_owned();
+        let index = blocking(move || OutputIndex::read(&mut File::open(path)?)).await;
+        let exit = match index {
+            Ok(index) => index.exit,
+            Err(error) if !matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
+                return Err(format!("cannot read a result: {error}"));
+            }
+            Err(error) => {
+                self.blame(execution, None).await;
+                self.funding.task.log(Event::Dropped { part: self.part, reason: error.to_string() });
+                return Ok(());
+            }
+        };
+        self.sync(&output).await.map_err(|error| format!("cannot store a result: {error}"))?;
+        let run = PartRun {
+            host: report.host,
+            agent: Some(report.agent),
+            fuel: report.fuel,
+            wall_us: report.wall_us,
+            energy_mj: report.energy_mj,
+            energy_method: report.energy_method,
+            carbon_ug: report.carbon_ug,
+            usage: execution.usage,
+            cost_uftns: cost,
+            payment: Some(tx),
+            is_verified,
+        };
+        self.finish(PartResult { output: output.blob(), exit, run: Some(run) }, output);
+        Ok(())
+    }
+
+    /// Gets the key and decrypts the output. `Declined` means that trying again is useless.
+    async fn decrypt(&self, execution: &Accepted, tx: TxId, sealed: Lease) -> Result<Lease, TaskRefusal> {
+        let (context, report, started) = (&self.funding.context, &execution.receipt.report, monotonic());
+        let wait_ms = if self.funding.task.submission.agents.is_some() { CALL_KEY_WAIT_MS } else { JOB_KEY_WAIT_MS };
+        let key = loop {
+            let error = match context.call(report.host, &TaskCall::Key { release: tx }, KEY_TIMEOUT).await {
+                Ok(TaskAnswer::Key(key)) => break key,
+                answer => answer.err().unwrap_or_else(CallError::unexpected_answer),
+            };
+            if monotonic().since_ms(started) > wait_ms || self.funding.task.record().is_cancelling() {
+                return Err(TaskRefusal::Unavailable(format!("node {} did not send the key: {error}", report.host)));
+            }
+            sleep(RETRY_PAUSE).await;
+        };
+        let (blobs, me) = (context.services.blobs.clone(), context.services.me());
+        let decrypt = move || Ok::<_, TaskRefusal>((apply_to_blob(&key, &blobs, me, &sealed)?, blobs.verify(&sealed)));
+        let (output, is_intact) = blocking(decrypt).await?;
+        if output.blob().hash != report.output {
+            if is_intact {
+                self.blame(execution, Some(output.blob().hash)).await;
+            }
+            return Err(TaskRefusal::Declined("its output does not match its receipt".to_owned()));
+        }
+        Ok(output)
+    }
+
+    /// Runs a paid job on this node, because its host's output cannot be read. The part is then not paid again.
+    async fn recompute(&self, execution: &Accepted, why: &TaskRefusal) -> Result<Lease, String> {
+        let (context, task) = (&self.funding.context, &self.funding.task);
+        task.note(self.part, Stage::Retried, format!("running the job on this node: {why}"));
+        let failed =
+            |error: TaskRefusal| format!("a result is paid, but {why}, and this node cannot compute it: {error}");
+        let job = task.submission.job(self.part).ok_or_else(|| why.to_string())?;
+        let inputs = context.executor.stored(&Work::Job(job.clone()), context.services.me()).await.map_err(failed)?;
+        let own = tokio::select! {
+            own = context.executor.rerun(&job, &inputs, u64::MAX) => own.map_err(failed)?.ok_or_else(|| why.to_string())?,
+            () = task.cancelled() => return Err(why.to_string()),
+        };
+        if own.output.blob().hash != execution.receipt.report.output {
+            self.blame(execution, None).await;
+            let (receipt, output) = (Box::new(execution.receipt), Some(own.output.blob().hash));
+            task.log(Event::Refuted { part: self.part, receipt, output });
+        }
+        Ok(own.output)
+    }
+
+    /// Avoids a host that was paid for something other than a valid output, and reports it.
+    async fn blame(&self, execution: &Accepted, found: Option<Hash>) {
+        let (context, receipt) = (&self.funding.context, execution.receipt);
+        context.memory.on_lie(receipt.report.host);
+        let detail = format!("node {} was paid for an invalid output, and gets no more work", receipt.report.host);
+        self.funding.task.note(self.part, Stage::Refuted, detail);
+        if let Some(found) = found {
+            let observation = Observation::Output { receipt: Box::new(receipt), found };
+            context.services.arrival.suspect(Suspicion::new(receipt.report.agent, observation));
+        }
+        context.save_memory().await;
+    }
+
+    async fn sync(&self, output: &Lease) -> Result<(), TaskRefusal> {
+        let (blobs, output) = (self.funding.context.services.blobs.clone(), output.clone());
+        Ok(blocking(move || blobs.sync(&output)).await?)
+    }
+
+    fn finish(&self, result: PartResult, output: Lease) {
+        let (task, submission) = (&self.funding.task, &self.funding.task.submission);
+        if let Some(job) = submission.job(self.part) {
+            self.funding.context.memory.remember(job.hash(), &result, submission.spec.options.verify, submission.at);
+        }
+        task.outputs().insert(self.part, output);
+        task.log(Event::Finished { part: self.part, result });
+    }
+}

@@ -1,0 +1,103 @@
+//! Proves a false receipt to the validators, which costs its host the bond.
+
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use mesh30k_api::tasks::ProofRow;
+use mesh30k_blobs::Ticket;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::features::escrow::Attestation;
+use mesh30k_ledger::finality::Validator;
+use mesh30k_ledger::operation::{Operation, ProveFalseReceipt};
+use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{NodeId, TxId};
+use mesh30k_membership_core::conflict::{Observation, Suspicion, Work};
+use mesh30k_tasks_core::order;
+use mesh30k_tasks_core::record::FalseReceipt;
+use mesh30k_types::job::Job;
+
+use super::context::{CallError, Context};
+use crate::verifier::CHECK_TIMEOUT;
+use crate::wire::{TaskAnswer, TaskCall};
+
+/// How long validators and the coordinator may fetch the job's files.
+const TICKET_VALID: Duration = Duration::from_secs(900);
+
+/// The case against one receipt.
+pub(super) struct Proof<'a> {
+    pub(super) context: &'a Context,
+    pub(super) lie: FalseReceipt,
+    pub(super) job: Job,
+}
+
+impl Proof<'_> {
+    /// Discloses the job to the validators and to the coordinator of the host's sector, and submits the proof.
+    pub(super) async fn submit(self) -> ProofRow {
+        self.report_conflict();
+        let (transaction, outcome) =
+            self.prove().await.map_or_else(|reason| (None, reason), |(tx, outcome)| (Some(tx), outcome));
+        ProofRow { host: self.lie.receipt.report.host, part: self.lie.part, transaction, outcome }
+    }
+
+    async fn prove(&self) -> Result<(TxId, String), String> {
+        let ledger = &self.context.services.ledger;
+        let validators = ledger.read(|state| query::validator_set(state)).map_err(|error| error.to_string())?;
+        let mut answers: FuturesUnordered<_> = validators.0.iter().map(|validator| self.ask(validator)).collect();
+        let (mut attestations, mut last_error) = (Vec::new(), String::new());
+        while attestations.len() < validators.quorum() {
+            match answers.next().await {
+                Some(Ok(attestation)) => attestations.push(attestation),
+                Some(Err(error)) => last_error = error,
+                None => {
+                    let (found, quorum) = (attestations.len(), validators.quorum());
+                    return Err(format!(
+                        "{found} validators confirmed the proof, but {quorum} are needed; {last_error}"
+                    ));
+                }
+            }
+        }
+        attestations.sort_by_key(|attestation: &Attestation| attestation.validator);
+        let proof =
+            Operation::ProveFalseReceipt(ProveFalseReceipt { receipt: Box::new(self.lie.receipt), attestations });
+        let executed = ledger.wallet().execute(proof, |_| ()).await.map_err(|error| error.to_string())?;
+        match executed.outcome {
+            Outcome::Executed { effect, .. } => Ok((executed.id, effect.to_string())),
+            rejected @ Outcome::Rejected { .. } => Err(rejected.to_string()),
+        }
+    }
+
+    async fn ask(&self, validator: &Validator) -> Result<Attestation, String> {
+        let (services, receipt, node) = (&self.context.services, self.lie.receipt, validator.node);
+        let (job, ticket) = (self.job.clone(), self.ticket(node));
+        let attestation = if node == services.me() {
+            self.context.verifier.attest(&receipt, job, &ticket).await.map_err(CallError::from)
+        } else {
+            let call = TaskCall::Attest { receipt: Box::new(receipt), job: Box::new(job), ticket: Box::new(ticket) };
+            match self.context.call(node, &call, CHECK_TIMEOUT).await {
+                Ok(TaskAnswer::Attestation(attestation)) => Ok(attestation),
+                answer => Err(answer.err().unwrap_or_else(CallError::unexpected_answer)),
+            }
+        };
+        let attestation = attestation.map_err(|error| format!("node {node}: {error}"))?;
+        let is_valid = attestation.validator == node
+            && attestation.is_valid(&receipt.report, &services.ledger.context(), &validator.key);
+        if is_valid { Ok(attestation) } else { Err(format!("node {node} sent an invalid attestation")) }
+    }
+
+    /// Reports the receipt with its job, so that the coordinator can check it and quarantine the agent.
+    fn report_conflict(&self) {
+        let (services, receipt) = (&self.context.services, self.lie.receipt);
+        let sector = services.ledger.roster().agents.get(&receipt.report.agent).map(|agent| agent.cluster.sector);
+        let coordinator = sector.and_then(|sector| services.mesh.coordinator_of(sector));
+        if let (Some(coordinator), Some(expected)) = (coordinator, self.lie.output) {
+            let work = Some(Work { job: self.job.clone(), ticket: encode(&self.ticket(coordinator.node)) });
+            let observation = Observation::Repeat { receipt: Box::new(receipt), expected };
+            services.arrival.suspect(Suspicion { agent: receipt.report.agent, observation, work });
+        }
+    }
+
+    fn ticket(&self, grantee: NodeId) -> Ticket {
+        self.context.ticket(grantee, &order::Work::Job(self.job.clone()), TICKET_VALID)
+    }
+}

@@ -1,0 +1,241 @@
+//! Follows one run on another node, from the first order until its receipt.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
+use mesh30k_tasks_core::funds::Need;
+use mesh30k_tasks_core::order::{Order, RunId, Signed, Work, fuel_for, job_energy_mj_max};
+use mesh30k_types::output::INDEX_BYTES_MAX;
+use mesh30k_types::skill::Skill;
+use tokio::time::sleep;
+
+use super::context::CallError;
+use super::funding::{Funding, FundingError, HeldSlot};
+use super::survey::Target;
+use crate::refusal::TaskRefusal;
+use crate::wire::{Delivery, RunRequest, TaskAnswer, TaskCall};
+
+/// Timeout of one request. It covers the host's wait for the escrow and its long poll.
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// The shortest interval between two polls.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
+/// How long a host may fetch the inputs.
+const TICKET_VALID: Duration = Duration::from_secs(6 * 3_600);
+/// A job moves to another host after its host has been unreachable for this long.
+const JOB_SILENCE_MS: u64 = 3_000;
+/// The same for a call to an attached agent. This is twice the usual lease, so the agent's program has stopped by then.
+const CALL_SILENCE_MS: u64 = 30_000;
+/// The time that a host gets for queueing and compiling a job.
+const SETUP_MS: u64 = 600_000;
+/// The slowest progress that is accepted from a host: 100 kB of input and 10^8 fuel per second.
+const BYTES_PER_MS_MIN: u64 = 100;
+const FUEL_PER_MS_MIN: u64 = 100_000;
+/// The first order for an unknown job pays for this much fuel, about half a second.
+const FIRST_FUEL: u64 = 2_000_000_000;
+/// The first order for a language model pays for an answer of this many tokens.
+const FIRST_TOKENS: u32 = 1_000;
+/// A job that reaches its limit gets this many times as much.
+const RAISE_FACTOR: u64 = 4;
+
+/// The reason why an attempt ended without a result.
+#[derive(Debug)]
+pub(super) enum AttemptError {
+    Call(CallError),
+    Funding(FundingError),
+    /// The receipt was false.
+    Lie,
+    /// The task cannot continue on any host.
+    Fatal(String),
+}
+
+impl<E: Into<CallError>> From<E> for AttemptError {
+    fn from(error: E) -> Self {
+        Self::Call(error.into())
+    }
+}
+
+/// A run on another node. Dropping it cancels the run, unless it was handed over for payment.
+pub(super) struct RemoteRun {
+    funding: Funding,
+    target: Target,
+    id: RunId,
+    work: Work,
+    is_wanted: bool,
+}
+
+impl RemoteRun {
+    pub(super) const fn new(funding: Funding, target: Target, id: RunId, work: Work) -> Self {
+        Self { funding, target, id, work, is_wanted: false }
+    }
+
+    /// Leaves the run on its host, because it is about to be paid.
+    pub(super) fn keep(mut self) {
+        self.is_wanted = true;
+    }
+
+    /// Orders the run and raises its limit as needed, until the host delivers. `fuel_seen` is the most fuel that a part of
+    /// this task has used so far.
+    pub(super) async fn follow(
+        &self,
+        stdin: Option<Vec<u8>>,
+        fuel_seen: u64,
+    ) -> Result<(Delivery, HeldSlot), AttemptError> {
+        let services = &self.funding.context.services;
+        let ticket = self.funding.context.ticket(self.host(), &self.work, TICKET_VALID);
+        let mut need = self.first_need(fuel_seen);
+        let (started, mut heard) = (monotonic(), None);
+        loop {
+            let held = self.funding.acquire(need).await.map_err(AttemptError::Funding)?;
+            let order =
+                Order { run: self.id, agent: self.agent(), rate: self.rate(), limit: held.limit, slot: held.slot };
+            let signed = Signed::new(order, &services.ledger.context(), &services.host_key.get());
+            let (work, quote) = (self.work.clone(), self.target.quote);
+            let call = TaskCall::Run(Box::new(RunRequest {
+                order: signed,
+                work,
+                quote,
+                ticket: ticket.clone(),
+                stdin: stdin.clone(),
+            }));
+            let least = loop {
+                let (answer, pause) = (self.funding.context.call(self.host(), &call, CALL_TIMEOUT), sleep(POLL_PAUSE));
+                match answer.await {
+                    Ok(TaskAnswer::Done(delivery)) => return Ok((self.check(&order, *delivery)?, held)),
+                    Ok(TaskAnswer::NeedsFunds(least)) => break least,
+                    Ok(TaskAnswer::Running { fuel }) => {
+                        self.check_progress(
+                            fuel.min(fuel_for(order.rate, order.limit)),
+                            monotonic().since_ms(started),
+                        )?;
+                        heard = Some(monotonic());
+                    }
+                    Ok(_) => return Err(CallError::unexpected_answer().into()),
+                    Err(CallError::Unreachable(_) | CallError::Refused(TaskRefusal::Busy(_)))
+                        if heard.is_some_and(|at| monotonic().since_ms(at) < self.silence_max_ms()) => {}
+                    Err(error) => return Err(error.into()),
+                }
+                pause.await;
+            };
+            heard = Some(monotonic());
+            need = self.raised_need(held.limit, least)?;
+        }
+    }
+
+    fn first_need(&self, fuel_seen: u64) -> Need {
+        let tokens = |prompt_bytes: u64, completion_tokens| {
+            Some(Usage { prompt_tokens: u32::try_from(prompt_bytes / 2).unwrap_or(u32::MAX), completion_tokens })
+        };
+        let price = |fuel, usage| self.work.price(self.rate(), fuel, usage).min(self.price_max());
+        let wanted = price(FIRST_FUEL.max(fuel_seen.saturating_mul(2)), tokens(self.work.stdin().size, FIRST_TOKENS));
+        // A supplied escrow may have a price that the host agreed on beforehand, so the host decides whether it suffices.
+        let is_supplied = self.funding.task.submission.spec.options.escrow.is_some();
+        Need { least: if is_supplied { Uftns::ZERO } else { price(0, tokens(0, 1)) }, wanted }
+    }
+
+    fn raised_need(&self, limit: Uftns, least: Uftns) -> Result<Need, TaskRefusal> {
+        if least <= limit || least > self.price_max() {
+            return Err(TaskRefusal::Declined(format!("the host asks {least}, which its own price does not justify")));
+        }
+        let wanted = match self.work {
+            Work::Job(_) => Uftns(limit.0.saturating_mul(RAISE_FACTOR)).clamp(least, self.price_max()),
+            Work::Call(_) => least,
+        };
+        Ok(Need { least, wanted })
+    }
+
+    /// Returns the price of the longest possible run.
+    fn price_max(&self) -> Uftns {
+        let fuel = if let Work::Job(job) = &self.work { job.limits.fuel.saturating_add(FIRST_FUEL) } else { 0 };
+        self.work.price(self.rate(), fuel, Some(self.usage_max(OUTPUT_BYTES_MAX as u64)))
+    }
+
+    fn usage_max(&self, output_bytes: u64) -> Usage {
+        let most = Usage { prompt_tokens: u32::MAX, completion_tokens: u32::MAX };
+        Usage::plausible(Some(most), self.work.stdin().size as usize, output_bytes as usize)
+    }
+
+    /// Fails if a job has taken too long for its reported progress. An attached agent may take any time.
+    fn check_progress(&self, fuel: u64, elapsed_ms: u64) -> Result<(), TaskRefusal> {
+        let Work::Job(job) = &self.work else { return Ok(()) };
+        let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
+        let allowed_ms = SETUP_MS + bytes / BYTES_PER_MS_MIN + fuel.min(job.limits.fuel) / FUEL_PER_MS_MIN;
+        if elapsed_ms <= allowed_ms { Ok(()) } else { Err(TaskRefusal::Declined("the host is too slow".to_owned())) }
+    }
+
+    /// Checks everything about a delivery that does not need the job to run again.
+    fn check(&self, order: &Order, delivery: Delivery) -> Result<Delivery, TaskRefusal> {
+        let (services, receipt) = (&self.funding.context.services, &delivery.receipt);
+        let TaskReport { task, part, module, input, fuel, price, energy_mj, host, agent, .. } = receipt.report;
+        let (context, roster, size) = (services.ledger.context(), services.ledger.roster(), delivery.output.size());
+        let escrow = services.ledger.read(|state| query::escrow(state, &order.slot.escrow))?;
+        let (is_plausible, size_max) = match &self.work {
+            Work::Job(job) => {
+                let is_plausible =
+                    fuel <= job.limits.fuel && energy_mj <= job_energy_mj_max(fuel) && delivery.usage.is_none();
+                (is_plausible, job.limits.output_bytes.saturating_add(INDEX_BYTES_MAX as u64))
+            }
+            Work::Call(call) => {
+                let most = self.usage_max(size);
+                let is_within = |usage: Usage| {
+                    usage.prompt_tokens <= most.prompt_tokens && usage.completion_tokens <= most.completion_tokens
+                };
+                (
+                    fuel == 0 && delivery.usage.map_or(call.skill != Skill::Infer, is_within),
+                    OUTPUT_BYTES_MAX as u64 + 1_024,
+                )
+            }
+        };
+        let checks = [
+            ("task", escrow.is_some_and(|escrow| escrow.task == task) && part == order.slot.index),
+            ("job", (module, input) == (self.work.module(), self.id.work)),
+            ("signer", (host, agent) == (self.host(), order.agent)),
+            ("use of resources", is_plausible),
+            ("output size", size <= size_max),
+            ("price", price <= order.limit.min(self.work.price(order.rate, fuel, delivery.usage))),
+            (
+                "host signature",
+                roster.nodes.get(&host).is_some_and(|node| receipt.is_signed_by_host(&node.record.host_key, &context)),
+            ),
+            (
+                "agent signature",
+                roster.agents.get(&agent).is_some_and(|agent| receipt.is_signed_by_agent(&agent.key, &context)),
+            ),
+        ];
+        match checks.into_iter().find(|(_, holds)| !holds) {
+            Some((field, _)) => Err(TaskRefusal::Failed(format!("the receipt has a wrong {field}"))),
+            None => Ok(delivery),
+        }
+    }
+
+    const fn silence_max_ms(&self) -> u64 {
+        if matches!(self.work, Work::Job(_)) { JOB_SILENCE_MS } else { CALL_SILENCE_MS }
+    }
+
+    const fn host(&self) -> NodeId {
+        self.target.candidate.id.host
+    }
+
+    const fn rate(&self) -> Uftns {
+        self.target.candidate.rate
+    }
+
+    fn agent(&self) -> AgentId {
+        self.target.agent.unwrap_or(AgentId(0))
+    }
+}
+
+impl Drop for RemoteRun {
+    fn drop(&mut self) {
+        // After a restart, this node asks for the same run again.
+        if !self.is_wanted && !self.funding.context.services.shutdown.is_cancelled() {
+            let (context, host, call) = (Arc::clone(&self.funding.context), self.host(), TaskCall::Cancel(self.id));
+            spawn("task-cancel", async move { context.call(host, &call, CALL_TIMEOUT).await.is_ok() });
+        }
+    }
+}

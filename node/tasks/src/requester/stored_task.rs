@@ -1,0 +1,127 @@
+//! A task's record together with its journal and its files.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
+use mesh30k_tasks_core::status::{Stage, TaskStatus};
+use tokio::sync::watch;
+
+use super::journal::{Entry, Journal};
+use crate::services::{blocking, now};
+
+/// The shared state of one task. Every change to the record goes through the journal.
+pub(super) struct StoredTask {
+    pub(super) submission: Submission,
+    pub(super) journal: Journal,
+    /// Serialises opening and closing escrows.
+    pub(super) funding: tokio::sync::Mutex<()>,
+    record: Mutex<TaskRecord>,
+    version: watch::Sender<u64>,
+    /// The outputs that no client has read yet, by part. The leases protect them from eviction.
+    outputs: Mutex<BTreeMap<u32, Lease>>,
+}
+
+impl StoredTask {
+    pub(super) fn new(journal: Journal, submission: Submission, events: Vec<Entry>) -> Self {
+        let mut record = TaskRecord::new(&submission);
+        for (at, event) in events {
+            record.apply(at, event);
+        }
+        Self {
+            submission,
+            journal,
+            funding: tokio::sync::Mutex::default(),
+            record: Mutex::new(record),
+            // Starting from the time makes the version increase across restarts, too.
+            version: watch::Sender::new(now().0.saturating_mul(1_000)),
+            outputs: Mutex::default(),
+        }
+    }
+
+    pub(super) const fn id(&self) -> Hash {
+        self.submission.spec.id
+    }
+
+    pub(super) fn record(&self) -> MutexGuard<'_, TaskRecord> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
+        self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn status(&self) -> TaskStatus {
+        let version = *self.version.borrow();
+        self.record().status(&self.submission, version)
+    }
+
+    /// Returns a receiver that wakes up after every later change.
+    pub(super) fn changes(&self) -> watch::Receiver<u64> {
+        self.version.subscribe()
+    }
+
+    /// Waits until `found` returns a value for the record.
+    pub(super) async fn wait_for<T>(&self, found: impl Fn(&TaskRecord) -> Option<T>) -> T {
+        let mut changes = self.changes();
+        loop {
+            let value = found(&self.record());
+            match value {
+                Some(value) => return value,
+                // The sender is part of `self`, so the channel cannot close.
+                None => _ = changes.changed().await,
+            }
+        }
+    }
+
+    /// Waits until a client asks to cancel the task.
+    pub(super) async fn cancelled(&self) {
+        self.wait_for(|record| record.is_cancelling().then_some(())).await;
+    }
+
+    /// Applies an event, even if the journal cannot be written. After a restart, the task then repeats that step.
+    pub(super) fn log(&self, event: Event) {
+        self.change(|record| {
+            let at = now();
+            if let Err(error) = self.journal.append(at, &event) {
+                tracing::warn!(task = %self.id().short(), %error, "cannot write a task's journal");
+            }
+            record.apply(at, event);
+        });
+    }
+
+    /// Applies an event only once it is on disk.
+    pub(super) async fn log_durably(&self, event: Event) -> io::Result<()> {
+        let at = now();
+        let file = self.journal.append(at, &event)?;
+        blocking(move || File::sync_data(&file)).await?;
+        self.change(|record| record.apply(at, event));
+        Ok(())
+    }
+
+    /// Adds a timeline entry for a part.
+    pub(super) fn note(&self, part: u32, stage: Stage, detail: String) {
+        tracing::debug!(part, %stage, %detail);
+        if !self.record().is_timeline_full() {
+            self.log(Event::Note { part: Some(part), stage, detail });
+        }
+    }
+
+    /// Tells clients why the task is waiting, or that it no longer is.
+    pub(super) fn set_reason(&self, reason: Option<String>) {
+        if self.record().reason != reason {
+            self.change(|record| record.reason = reason);
+        }
+    }
+
+    /// Changes the part of the record that is not stored, and notifies waiters.
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut TaskRecord) -> T) -> T {
+        let value = change(&mut self.record());
+        self.version.send_modify(|version| *version += 1);
+        value
+    }
+}

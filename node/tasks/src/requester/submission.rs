@@ -1,0 +1,179 @@
+//! Checks a new task, and decides who pays and which agents it means.
+
+use std::collections::BTreeSet;
+use std::io::Read as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_blobs::{BlobError, Blobs, Lease};
+use mesh30k_ledger::features::escrow::EscrowStatus;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, NodeId, Uftns};
+use mesh30k_membership_core::agent_state::AgentState;
+use mesh30k_membership_core::registry::Query;
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_sandbox::check_module_header;
+use mesh30k_tasks_core::funds::EscrowSize;
+use mesh30k_tasks_core::record::{Event, Submission};
+use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Program, TaskSpec};
+use mesh30k_types::skill::Skill;
+
+use super::context::Context;
+use super::error::TaskError;
+use crate::services::{blocking, now};
+
+/// A host may ask at most this many times the reference price for a job.
+const JOB_RATE_FACTOR: u64 = 8;
+/// An agent may ask at most this many times the median price of the agents that matched when the task was submitted.
+const AGENT_RATE_FACTOR: u64 = 2;
+/// How long to wait for a newly attached agent to appear in the registry.
+const AGENT_WAIT_MS: u64 = 6_000;
+const AGENT_POLL: Duration = Duration::from_millis(200);
+
+/// An attached agent that matches a query.
+#[derive(Clone, Copy)]
+struct Seller {
+    owner: AccountId,
+    skill: Skill,
+    price: Uftns,
+}
+
+/// Returns the submission of a task, without a token. `is_owner` is false if a spending token submits it.
+pub(super) async fn prepare(context: &Arc<Context>, spec: TaskSpec, is_owner: bool) -> Result<Submission, TaskError> {
+    let (services, options) = (&context.services, &spec.options);
+    if let Some(host) = options.hosts.iter().find(|host| services.node(**host).is_none()) {
+        return Err(TaskError::NotFound(format!("node {host} is not registered; see `mesh30k mesh nodes`")));
+    }
+    if options.mandate.as_ref().is_some_and(|mandate| mandate.terms.spender != services.account()) {
+        return Err(TaskError::Invalid(format!("the mandate must name this node's account {}", services.account())));
+    }
+    let (agents, rate_max) = match &spec.program {
+        Program::Wasm(_) => (None, services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR)),
+        Program::Agent(query) => {
+            let (agents, median) = resolve(context, *query, is_owner).await?;
+            (Some(agents), median.0.saturating_mul(AGENT_RATE_FACTOR))
+        }
+    };
+    let opener = options
+        .escrow
+        .map(|id| services.ledger.read(|state| query::escrow(state, &id)))
+        .transpose()?
+        .flatten()
+        .map(|it| it.opener);
+    let payer = opener.or_else(|| Some(options.mandate.as_ref()?.terms.payer)).unwrap_or_else(|| services.account());
+    let max_cost = options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
+    Ok(Submission {
+        spec,
+        at: now(),
+        requester: services.me(),
+        payer,
+        agents,
+        rate_max: Uftns(rate_max),
+        max_cost,
+        token: None,
+    })
+}
+
+/// Returns the event that adds the escrow `id` to a task, if this node can pay for the task from it.
+pub(super) fn supplied_escrow(context: &Context, submission: &Submission, id: EscrowId) -> Result<Event, TaskError> {
+    let escrow = context.services.ledger.read(|state| query::escrow(state, &id))?;
+    let escrow = escrow.ok_or_else(|| TaskError::NotFound(format!("escrow {id} is not on the ledger")))?;
+    let account = context.services.account();
+    let problem = if escrow.status != EscrowStatus::Open {
+        "is closed".to_owned()
+    } else if ![escrow.opener, escrow.manager].contains(&account) {
+        format!("is not managed by this node's account {account}; add --key with the key that opened it")
+    } else if (escrow.module, escrow.capability) != submission.program() {
+        format!("pays for module {}, but this task runs {}", escrow.module, submission.program().0)
+    } else {
+        let size = EscrowSize { amount: escrow.amount_per_part, reserve: escrow.reserve_per_part, slots: escrow.parts };
+        let released = (0..escrow.parts).filter(|part| escrow.is_released(*part)).collect();
+        return Ok(Event::EscrowSupplied { id, size, released });
+    };
+    Err(TaskError::Conflict(format!("escrow {id} {problem}")))
+}
+
+/// Leases all inputs of a task, and checks that its module is WebAssembly.
+pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec) -> Result<Vec<Lease>, TaskError> {
+    let (blobs, me, spec) = (context.services.blobs.clone(), context.services.me(), spec.clone());
+    blocking(move || lease_inputs_now(&blobs, me, &spec)).await
+}
+
+fn lease_inputs_now(blobs: &Blobs, me: NodeId, spec: &TaskSpec) -> Result<Vec<Lease>, TaskError> {
+    let missing = |error: BlobError| TaskError::NotFound(format!("an input of the task is not on this node: {error}"));
+    let get = |blob| blobs.get(me, &blob).ok_or(BlobError::Missing(blob.hash)).map_err(missing);
+    let mut trees: BTreeSet<_> = spec.parts.iter().flat_map(|part| &part.mounts).map(|mount| mount.tree).collect();
+    let stdins: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
+    let mut leases = stdins.into_iter().map(get).collect::<Result<Vec<_>, _>>()?;
+    if let Program::Wasm(program) = &spec.program {
+        let (module, mut header) = (get(program.module)?, Vec::new());
+        let read = std::fs::File::open(module.path()).and_then(|file| file.take(64).read_to_end(&mut header));
+        read.map_err(|error| TaskError::Unavailable(format!("cannot read the module: {error}")))?;
+        check_module_header(&header).map_err(|error| TaskError::Invalid(error.to_string()))?;
+        leases.push(module);
+        trees.extend(program.mounts.iter().map(|mount| mount.tree));
+    }
+    for tree in trees {
+        leases.extend(blobs.tree(me, &tree).map_err(missing)?.1);
+    }
+    Ok(leases)
+}
+
+/// Fills in the skill and the owner of a query, and returns it with the median price of the matching agents.
+///
+/// A name that is used for the first time is pinned to its owner (trust on first use), so that another account cannot
+/// take over its tasks by attaching an agent with the same name.
+async fn resolve(
+    context: &Arc<Context>,
+    mut query: AgentQuery,
+    is_owner: bool,
+) -> Result<(AgentQuery, Uftns), TaskError> {
+    // A spending token must not choose what a short name means for the node's owner.
+    let may_pin = is_owner || query.owner.is_none();
+    query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
+    let started = monotonic();
+    let mut sellers = find_sellers(context, &query).await;
+    while sellers.is_empty() && monotonic().since_ms(started) < AGENT_WAIT_MS {
+        tokio::time::sleep(AGENT_POLL).await;
+        sellers = find_sellers(context, &query).await;
+    }
+    if let Some(name) = query.name {
+        let (owners, own): (BTreeSet<_>, _) =
+            (sellers.iter().map(|seller| seller.owner).collect(), context.services.account());
+        if owners.len() > 1 && !owners.contains(&own) {
+            let names: Vec<_> = owners.iter().take(8).map(|owner| format!("{name}@{owner}")).collect();
+            return Err(TaskError::Conflict(format!(
+                "{} accounts have an agent named {name}; choose one of {}",
+                owners.len(),
+                names.join(", ")
+            )));
+        }
+        query.owner = owners.get(&own).or(owners.first()).copied().or(query.owner);
+        sellers.retain(|seller| Some(seller.owner) == query.owner);
+    }
+    sellers.sort_by_key(|seller| seller.price);
+    let cheapest = sellers.first().ok_or_else(|| {
+        TaskError::NotFound(format!("no agent {query} is attached now; see `mesh30k mesh find --capability attached`"))
+    })?;
+    if may_pin && query.name.is_some_and(|name| context.memory.pin(name, cheapest.owner)) {
+        context.save_memory().await;
+    }
+    Ok((AgentQuery { skill: Some(cheapest.skill), ..query }, sellers.get(sellers.len() / 2).unwrap_or(cheapest).price))
+}
+
+async fn find_sellers(context: &Context, query: &AgentQuery) -> Vec<Seller> {
+    let services = &context.services;
+    let own = services.attached.rows().into_iter().filter(|row| row.is_present && query.matches(row.name, row.skill));
+    let mut sellers: Vec<_> =
+        own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
+    let all = Query { capabilities: Capabilities::ATTACHED, n: usize::MAX, state: None, ..Query::default() };
+    let (records, registry, at) = (services.mesh.find(&all).await, services.mesh.registry(), services.mesh.now());
+    sellers.extend(records.iter().filter_map(|record| {
+        let (skill, owner) = (Skill::of(record.capabilities)?, services.node(record.host)?.account);
+        let is_attached = matches!(registry.state(record.agent, at)?, AgentState::Active | AgentState::Frozen);
+        let is_match = is_attached && record.host != services.me() && query.matches(record.name?, skill);
+        is_match.then_some(Seller { owner, skill, price: Uftns(record.price_uftns) })
+    }));
+    sellers.retain(|seller| query.owner.is_none_or(|owner| owner == seller.owner));
+    sellers
+}

@@ -1,0 +1,166 @@
+//! A client's handle to one task.
+
+use std::sync::Arc;
+
+use mesh30k_api::tasks::{PartRow, ProofRow, RetryRequest};
+use mesh30k_blobs::Lease;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::record::Event;
+use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
+use tracing::Instrument as _;
+
+use super::context::Context;
+use super::driver::Driver;
+use super::error::TaskError;
+use super::funding::Funding;
+use super::proof::Proof;
+use super::stored_task::StoredTask;
+use super::submission::lease_inputs;
+use crate::attached::TokenId;
+
+/// A task that this node runs for a client. Clones refer to the same task, and dropping them does not affect it.
+#[derive(Clone)]
+pub struct Task(pub(super) Funding);
+
+impl Task {
+    #[must_use]
+    pub fn status(&self) -> TaskStatus {
+        self.0.task.status()
+    }
+
+    /// Returns the spending token that submitted the task, or `None` if the node's owner did.
+    #[must_use]
+    pub fn token(&self) -> Option<TokenId> {
+        self.0.task.submission.token.map(|(token, _)| token)
+    }
+
+    #[must_use]
+    pub fn parts(&self) -> Vec<PartRow> {
+        let (record, specs) = (self.0.task.record(), &self.0.task.submission.spec.parts);
+        let parts = (0..).zip(specs.iter().zip(record.parts()));
+        parts
+            .map(|(part, (spec, state))| PartRow { part, name: spec.name.clone(), result: state.result().cloned() })
+            .collect()
+    }
+
+    #[must_use]
+    pub fn timeline(&self) -> Vec<TimelineEntry> {
+        self.0.task.record().timeline().to_vec()
+    }
+
+    /// Waits until the task's version exceeds `after`.
+    pub async fn changed(&self, after: u64) -> TaskStatus {
+        drop(self.0.task.changes().wait_for(|version| *version > after).await);
+        self.status()
+    }
+
+    /// Waits until the task has ended and its unspent money is refunded.
+    pub async fn settled(&self) -> TaskStatus {
+        self.0.task.wait_for(|record| record.is_settled().then_some(())).await;
+        self.status()
+    }
+
+    /// Waits for the output archive of a part. From then on, the blob store may evict the archive.
+    ///
+    /// # Errors
+    /// Fails if the part does not exist, the task ended without its result, or the result has been evicted.
+    pub async fn output(&self, part: u32) -> Result<Lease, TaskError> {
+        let (task, services) = (&self.0.task, &self.0.context.services);
+        let output = task.wait_for(|record| match (record.parts().get(part as usize), record.state()) {
+            (None, _) => Some(Err(TaskError::NotFound(format!(
+                "part {part} does not exist: the task has {} parts, numbered from 0",
+                record.parts().len()
+            )))),
+            (Some(state), _) if state.result().is_some() => state.result().map(|result| Ok(result.output)),
+            (Some(_), TaskState::Running) => None,
+            (Some(_), state) => {
+                Some(Err(TaskError::Conflict(format!("part {part} has no result, because the task is {state}"))))
+            }
+        });
+        let lease = services.blobs.get(services.me(), &output.await?);
+        let was_last = task.outputs().remove(&part).is_some() && task.outputs().is_empty();
+        if was_last && task.record().parts_left() == 0 {
+            task.log(Event::Read);
+        }
+        lease.ok_or_else(|| {
+            TaskError::NotFound(format!(
+                "the output of part {part} was evicted from the blob store; run the task again"
+            ))
+        })
+    }
+
+    /// Stops the task and waits until its money is refunded. Results that were already delivered are kept and paid.
+    pub async fn cancel(&self) -> TaskStatus {
+        if self.status().state == TaskState::Running {
+            self.0.task.log(Event::Cancelling);
+        }
+        self.settled().await
+    }
+
+    /// Runs the unfinished parts of a task that failed or was cancelled, and the parts on which an attached agent failed.
+    ///
+    /// # Errors
+    /// Fails if there is nothing to run again, or if an input is no longer stored.
+    pub async fn retry(&self, RetryRequest { max_cost_uftns, mandate }: RetryRequest) -> Result<TaskStatus, TaskError> {
+        let (task, conflict) = (&self.0.task, |reason: &str| Err(TaskError::Conflict(reason.to_owned())));
+        if task.record().state() == TaskState::Running {
+            return conflict("the task is still running");
+        }
+        if self.token().is_some() {
+            return conflict("the task was paid with a spending token; send the request again instead");
+        }
+        if mandate.as_ref().is_some_and(|it| (it.terms.task, it.terms.payer) != (task.id(), task.submission.payer)) {
+            return Err(TaskError::Invalid(format!(
+                "the mandate must be for this task and from account {}",
+                task.submission.payer
+            )));
+        }
+        if max_cost_uftns.is_some() && mandate.is_none() && task.record().mandate().is_some() {
+            let payer = task.submission.payer;
+            return Err(TaskError::Invalid(format!(
+                "account {payer} must approve the new limit; add --key with its key"
+            )));
+        }
+        self.settled().await;
+        let inputs = lease_inputs(&self.0.context, &task.submission.spec).await?;
+        let _turn = task.funding.lock().await;
+        let (state, failed) = {
+            let record = task.record();
+            let failed =
+                record.results().filter(|(_, result)| result.exit.code() != 0 && task.submission.agents.is_some());
+            (record.state(), failed.map(|(part, _)| part).collect::<Vec<_>>())
+        };
+        if state == TaskState::Running || state == TaskState::Done && failed.is_empty() {
+            return conflict("every part has its result; to run the program again, use `mesh30k task run --no-cache`");
+        }
+        task.log(Event::Retried { max_cost: max_cost_uftns, mandate });
+        failed
+            .into_iter()
+            .for_each(|part| task.log(Event::Dropped { part, reason: "the agent had failed".to_owned() }));
+        self.start(inputs);
+        Ok(self.status())
+    }
+
+    /// Proves each false receipt of this task to the validators. They see the job and its input.
+    pub async fn prove(&self) -> Vec<ProofRow> {
+        let lies: Vec<_> = self.0.task.record().false_receipts().copied().collect();
+        let mut rows = Vec::new();
+        for lie in lies {
+            if let Some(job) = self.0.task.submission.job(lie.part) {
+                rows.push(Proof { context: &self.0.context, lie, job }.submit().await);
+            }
+        }
+        rows
+    }
+
+    /// Starts the task's driver.
+    pub(super) fn start(&self, inputs: Vec<Lease>) {
+        let (driver, shutdown) = (Driver::new(self.0.clone(), inputs), self.0.context.services.shutdown.clone());
+        let span = tracing::info_span!("task", id = %self.0.task.id().short());
+        spawn("task-driver", shutdown.run_until_cancelled_owned(Box::pin(driver.run())).instrument(span));
+    }
+
+    pub(super) fn new(context: &Arc<Context>, task: StoredTask) -> Self {
+        Self(Funding { context: Arc::clone(context), task: Arc::new(task) })
+    }
+}

@@ -1,0 +1,214 @@
+//! All tasks of this node: accepts new ones, resumes stored ones, and forgets old ones.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{AccountId, Hash, Uftns};
+use mesh30k_runtime::private_file::FileError;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::record::Submission;
+use mesh30k_tasks_core::spec::{AgentQuery, TaskSpec};
+use mesh30k_types::agent_name::AgentName;
+
+use super::context::Context;
+use super::error::TaskError;
+use super::journal::{EXTENSION, Journal};
+use super::memory::Memory;
+use super::stored_task::StoredTask;
+use super::submission::{lease_inputs, prepare, supplied_escrow};
+use super::task::Task;
+use crate::attached::TokenId;
+use crate::executor::Executor;
+use crate::services::{Services, blocking, now};
+use crate::verifier::Verifier;
+
+/// Maximum number of tasks that are running or not yet settled.
+const UNSETTLED_MAX: usize = 256;
+/// The node remembers at most this many tasks, with at most this many parts in total. The oldest are forgotten first.
+const TASKS_MAX: usize = 1_000;
+const PARTS_MAX: usize = 50_000;
+/// Outputs that no client has read are protected from eviction for this long after their task has ended.
+const UNREAD_MS: u64 = 7 * 24 * 3_600 * 1_000;
+/// A spending token is charged this much in advance for transaction fees.
+pub const FEE_RESERVE: Uftns = Uftns(10_000);
+
+/// The tasks of this node.
+pub(crate) struct Tasks {
+    context: Arc<Context>,
+    dir: PathBuf,
+    tasks: Mutex<BTreeMap<Hash, Task>>,
+    /// Submissions whose ids start with the same byte take turns, so that a repeated submission is charged only once.
+    turns: [tokio::sync::Mutex<()>; 256],
+}
+
+impl Tasks {
+    /// Loads the journals in `dir`, and resumes the tasks that are not settled.
+    pub(crate) fn open(
+        services: Arc<Services>,
+        executor: Arc<Executor>,
+        verifier: Arc<Verifier>,
+        dir: &Path,
+    ) -> Result<Self, FileError> {
+        let entries = DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| fs::read_dir(dir));
+        let paths = entries.map_err(|error| FileError::unwritten(dir, error))?.flatten().map(|entry| entry.path());
+        let context = Arc::new(Context { services, executor, verifier, memory: Memory::open(dir)? });
+        let mut tasks = BTreeMap::new();
+        for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
+            match Journal::read(path.clone()) {
+                Ok((journal, submission, events)) => {
+                    let task = Task::new(&context, StoredTask::new(journal, submission, events));
+                    tasks.insert(task.0.task.id(), resume(task));
+                }
+                Err(error) => tracing::warn!(path = %path.display(), %error, "skipping an unreadable task journal"),
+            }
+        }
+        Ok(Self {
+            context,
+            dir: dir.to_owned(),
+            tasks: Mutex::new(tasks),
+            turns: std::array::from_fn(|_| Default::default()),
+        })
+    }
+
+    pub(crate) async fn submit(&self, spec: TaskSpec, token: Option<TokenId>) -> Result<Task, TaskError> {
+        spec.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
+        let _turn = self.turns[usize::from(spec.id.0[0])].lock().await;
+        let existing = self.lock().get(&spec.id).cloned();
+        if let Some(task) = existing {
+            let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
+            return if task.token() == token { Ok(task) } else { Err(taken()) };
+        }
+        self.make_room()?;
+        let inputs = lease_inputs(&self.context, &spec).await?;
+        let mut submission = prepare(&self.context, spec, token.is_none()).await?;
+        let supplied =
+            submission.spec.options.escrow.map(|id| supplied_escrow(&self.context, &submission, id)).transpose()?;
+        if let Some(token) = token {
+            self.check_balance(&submission)?;
+            submission.token = Some((token, Uftns(submission.max_cost.0.saturating_add(FEE_RESERVE.0))));
+        }
+        let (dir, tokens) = (self.dir.clone(), self.context.services.tokens.clone());
+        let stored = blocking(move || {
+            submission.token.map_or(Ok(()), |(token, amount)| tokens.charge(token, amount))?;
+            match Journal::create(&dir, &submission) {
+                Ok(journal) => Ok(StoredTask::new(journal, submission, Vec::new())),
+                Err(error) => {
+                    submission.token.map_or(Ok(()), |(token, amount)| tokens.refund(token, amount))?;
+                    Err(TaskError::Unavailable(format!("cannot store the task in {}: {error}", dir.display())))
+                }
+            }
+        });
+        let task = Task::new(&self.context, stored.await?);
+        supplied.into_iter().for_each(|event| task.0.task.log(event));
+        self.lock().insert(task.0.task.id(), task.clone());
+        task.start(inputs);
+        Ok(task)
+    }
+
+    /// Returns all tasks, newest first.
+    pub(crate) fn list(&self) -> Vec<Task> {
+        let mut tasks: Vec<_> = self.lock().values().cloned().collect();
+        tasks.sort_by_key(|task| std::cmp::Reverse(task.0.task.submission.at));
+        tasks
+    }
+
+    pub(crate) fn find(&self, prefix: &str) -> Result<Task, TaskError> {
+        let (tasks, shown): (_, String) = (self.lock(), prefix.chars().take(64).collect());
+        let bound = |filler: char| {
+            format!("{prefix}{}", filler.to_string().repeat(64_usize.saturating_sub(prefix.len()))).parse::<Hash>()
+        };
+        let (Ok(first), Ok(last)) = (bound('0'), bound('f')) else {
+            return Err(TaskError::Invalid(format!("{shown:?} is not a task id; use its first hexadecimal digits")));
+        };
+        match tasks.range(first..=last).take(2).collect::<Vec<_>>().as_slice() {
+            [(_, task)] => Ok((*task).clone()),
+            [] => Err(TaskError::NotFound(format!("this node has no task {shown}; see `mesh30k task list`"))),
+            _ => Err(TaskError::Invalid(format!("several task ids start with {shown}; add more digits"))),
+        }
+    }
+
+    pub(crate) fn pins(&self) -> Vec<(AgentName, AccountId)> {
+        self.context.memory.pins()
+    }
+
+    /// Refuses a token's task at once if another node must be paid and the node's account cannot do that.
+    fn check_balance(&self, submission: &Submission) -> Result<(), TaskError> {
+        let (services, payer, cost) = (&self.context.services, submission.payer, submission.max_cost);
+        let is_own = |agents: &AgentQuery| {
+            agents.owner.is_none_or(|owner| owner == payer)
+                && services.attached.rows().iter().any(|row| agents.matches(row.name, row.skill))
+        };
+        let balance = services.ledger.read(|state| query::account(state, &payer))?.unwrap_or_default().balance;
+        if balance >= cost || submission.agents.as_ref().is_some_and(is_own) {
+            return Ok(());
+        }
+        Err(TaskError::Funds(format!(
+            "this may cost {cost}, but the node's account holds only {balance}; fund it with `mesh30k ledger send AMOUNT {payer} --from KEY`"
+        )))
+    }
+
+    /// Forgets the oldest settled tasks, and fails if too many are unsettled.
+    fn make_room(&self) -> Result<(), TaskError> {
+        let (mut parts, mut unsettled) = (0, 0);
+        for (newer, task) in self.list().into_iter().enumerate() {
+            let stored = &task.0.task;
+            let (is_settled, ended) = {
+                let record = stored.record();
+                (record.is_settled(), record.ended())
+            };
+            parts += stored.submission.spec.parts.len();
+            if !is_settled {
+                unsettled += 1;
+            } else if newer + 1 >= TASKS_MAX || parts > PARTS_MAX {
+                self.lock().remove(&stored.id());
+                stored.journal.remove();
+            } else if ended.is_some_and(|ended| now().since_ms(ended) > UNREAD_MS) {
+                stored.outputs().clear();
+            }
+        }
+        let full = || {
+            TaskError::Unavailable(format!("{UNSETTLED_MAX} tasks are running, which is the limit; try again later"))
+        };
+        if unsettled < UNSETTLED_MAX { Ok(()) } else { Err(full()) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Puts a stored task's results back into the cache, and starts its driver unless it is settled.
+fn resume(task: Task) -> Task {
+    let (context, stored) = (&task.0.context, &task.0.task);
+    let (submission, record) = (&stored.submission, stored.record().clone());
+    for (part, result) in record.results() {
+        if let Some(job) = submission.job(part) {
+            context.memory.remember(job.hash(), result, submission.spec.options.verify, submission.at);
+        }
+    }
+    let resumed = task.clone();
+    spawn("task-resume", async move {
+        let (context, stored) = (Arc::clone(&resumed.0.context), Arc::clone(&resumed.0.task));
+        let (is_settled, has_unread_outputs) = (record.is_settled(), !record.is_read());
+        if has_unread_outputs {
+            let leases = blocking(move || {
+                let (blobs, me) = (&context.services.blobs, context.services.me());
+                record
+                    .results()
+                    .filter_map(|(part, result)| Some((part, blobs.get(me, &result.output)?)))
+                    .collect::<Vec<_>>()
+            });
+            let leases = leases.await;
+            stored.outputs().extend(leases);
+        }
+        if !is_settled {
+            // A missing input fails the task when its part is attempted.
+            resumed.start(lease_inputs(&resumed.0.context, &stored.submission.spec).await.unwrap_or_default());
+        }
+    });
+    task
+}

@@ -1,0 +1,96 @@
+//! The parts of the node that both sides of a task use.
+
+use std::sync::Arc;
+
+use mesh30k_arrival::ArrivalHandle;
+use mesh30k_blobs::Blobs;
+use mesh30k_chain::LedgerHandle;
+use mesh30k_config::TaskSettings;
+use mesh30k_grid::GridHandle;
+use mesh30k_keys::host_keys::ActiveHostKey;
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::features::topology::NodeRecord;
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{AccountId, NodeId, TimeMs, Uftns};
+use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_p2p::Control;
+use mesh30k_runtime::clock;
+use mesh30k_runtime::supervise::spawn_blocking;
+use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_sandbox::Sandbox;
+use mesh30k_tasks_core::order::reference_rate;
+use tokio_util::sync::CancellationToken;
+
+use crate::attached::{Attached, Tokens};
+use crate::running::RunningParts;
+
+/// The dependencies of the task service.
+pub struct Services {
+    pub ledger: LedgerHandle,
+    /// The network handle.
+    pub control: Control,
+    /// Provides the registry, freezes and mesh time.
+    pub mesh: MeshHandle,
+    /// Tracks the reliability of agents and collects conflict reports.
+    pub arrival: ArrivalHandle,
+    pub blobs: Blobs,
+    pub sandbox: Sandbox,
+    pub attached: Attached,
+    pub tokens: Tokens,
+    /// The running parts, shared with the heartbeat loop.
+    pub running: RunningParts,
+    /// The node's keys.
+    pub identity: Arc<NodeIdentity>,
+    /// The current host signing key.
+    pub host_key: ActiveHostKey,
+    /// The limits configured by the node's owner.
+    pub settings: TaskSettings,
+    /// The source of carbon intensity data for this machine's power grid, if configured.
+    pub grid: Option<GridHandle>,
+    pub metrics: Metrics,
+    /// Stops the service when cancelled.
+    pub shutdown: CancellationToken,
+}
+
+impl Services {
+    pub(crate) fn me(&self) -> NodeId {
+        self.mesh.me()
+    }
+
+    /// Returns the node's own account.
+    pub(crate) fn account(&self) -> AccountId {
+        self.ledger.wallet().account()
+    }
+
+    pub(crate) fn node(&self, id: NodeId) -> Option<NodeRecord> {
+        self.ledger.roster().nodes.get(&id).map(|node| node.record.clone())
+    }
+
+    /// Returns the price of 10^9 fuel that governance has set as the reference.
+    pub(crate) fn reference_rate(&self) -> Result<Uftns, StateError> {
+        self.ledger.read(|state| query::parameter(state, Parameter::TaskUnitPrice)).map(reference_rate)
+    }
+
+    /// Returns the carbon intensity of this machine's grid, in milligrams of CO2e per kWh.
+    pub(crate) fn intensity_mg_per_kwh(&self, me: &NodeRecord) -> Result<u64, StateError> {
+        let in_force = self.ledger.read(|state| query::intensity_mg_per_kwh(state, me.region))?;
+        Ok(self.grid.as_ref().map_or(in_force, |grid| grid.choose(now(), in_force)))
+    }
+}
+
+/// Returns the time on the system clock.
+pub(crate) fn now() -> TimeMs {
+    TimeMs(clock::wall_ms())
+}
+
+/// Runs file I/O on the blocking thread pool.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking("task-files", work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down and is about to drop the caller.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

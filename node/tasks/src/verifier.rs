@@ -1,0 +1,81 @@
+//! Checks a receipt for a third party: as a validator who attests that it is false, or as a sector's coordinator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh30k_blobs::Ticket;
+use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
+use mesh30k_ledger::query;
+use mesh30k_tasks_core::order::Work;
+use mesh30k_tasks_core::trust::PROOF_FUEL_MAX;
+use mesh30k_types::job::Job;
+use tokio::sync::Semaphore;
+
+use crate::executor::{Executor, Finished};
+use crate::refusal::TaskRefusal;
+use crate::services::Services;
+
+/// Maximum size of the module and stdin of a disputed job, in bytes. The blob quota and the timeout limit its mounts.
+const INPUT_BYTES_MAX: u64 = 256 << 20;
+/// How long fetching, compiling and running a disputed job may take.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(240);
+/// A run continues this far beyond the fuel in question, because the sandbox meters in slices.
+pub(crate) const FUEL_MARGIN: u64 = 1_000_000_000;
+
+/// Runs disputed jobs, one at a time and without payment.
+pub(crate) struct Verifier {
+    services: Arc<Services>,
+    executor: Arc<Executor>,
+    turn: Semaphore,
+}
+
+impl Verifier {
+    pub(crate) const fn new(services: Arc<Services>, executor: Arc<Executor>) -> Self {
+        Self { services, executor, turn: Semaphore::const_new(1) }
+    }
+
+    /// Runs the job and signs an attestation if the result contradicts the receipt.
+    pub(crate) async fn attest(
+        &self,
+        receipt: &TaskReceipt,
+        job: Job,
+        ticket: &Ticket,
+    ) -> Result<Attestation, TaskRefusal> {
+        let (services, report, key) = (&self.services, &receipt.report, self.services.identity.validator());
+        let (context, declined) = (services.ledger.context(), |reason: &str| TaskRefusal::Declined(reason.to_owned()));
+        if services.ledger.read(|state| query::validator_set(state))?.get(services.me()).is_none() {
+            return Err(declined("this node is not a validator"));
+        }
+        let is_signed = services.ledger.read(|state| query::is_slashable_receipt(state, receipt))?;
+        if !is_signed || report.input != job.hash() {
+            return Err(declined("the receipt is not signed by its host, or is for another job"));
+        }
+        match self.run(job, ticket, report.fuel).await? {
+            Some(run) if (run.output.blob().hash, run.fuel) == (report.output, report.fuel) => {
+                Err(declined("the receipt is correct"))
+            }
+            None if report.fuel > PROOF_FUEL_MAX => {
+                Err(declined(&format!("the job uses more than {PROOF_FUEL_MAX} fuel, which is the limit for a proof")))
+            }
+            _ => Ok(Attestation::sign(services.me(), report, &context, &key)),
+        }
+    }
+
+    /// Fetches and runs a job. Returns `None` if it uses clearly more than `fuel_max` or [`PROOF_FUEL_MAX`].
+    pub(crate) async fn run(&self, job: Job, ticket: &Ticket, fuel_max: u64) -> Result<Option<Finished>, TaskRefusal> {
+        self.executor.check_limits(&job)?;
+        let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
+        if bytes > INPUT_BYTES_MAX {
+            let reason = format!("the job's files have {bytes} bytes, but the limit for a proof is {INPUT_BYTES_MAX}");
+            return Err(TaskRefusal::Declined(reason));
+        }
+        let run = async {
+            // The files are fetched first, so that a slow sender does not hold up other proofs.
+            let inputs = self.executor.fetch(&Work::Job(job.clone()), ticket).await?;
+            let _turn = self.turn.acquire().await;
+            self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN).await
+        };
+        let too_slow = |_| TaskRefusal::Failed(format!("the check took more than {} s", CHECK_TIMEOUT.as_secs()));
+        tokio::time::timeout(CHECK_TIMEOUT, run).await.map_err(too_slow)?
+    }
+}

@@ -1,0 +1,158 @@
+//! Content-addressed files and directories.
+
+use std::collections::BTreeMap;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::types::Hash;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Maximum size of an encoded [`Tree`], in bytes.
+pub const TREE_BYTES_MAX: usize = 16 << 20;
+/// Maximum length of a path inside a tree or a job's output, in bytes.
+pub const PATH_BYTES_MAX: usize = 1_024;
+/// The first bytes of every encoded [`Tree`].
+pub const TREE_MAGIC: &[u8] = b"mesh30k tree v1\n";
+
+/// The name of a file's content: its BLAKE3 hash (as printed by `b3sum`) and its size.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
+#[serde(deny_unknown_fields)]
+pub struct BlobRef {
+    pub hash: Hash,
+    /// Size in bytes.
+    pub size: u64,
+}
+
+impl BlobRef {
+    /// Returns the name of `bytes`.
+    #[must_use]
+    pub fn of(bytes: &[u8]) -> Self {
+        Self { hash: Hash::of(bytes), size: bytes.len() as u64 }
+    }
+}
+
+/// An entry of a [`Tree`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum TreeEntry {
+    File(BlobRef),
+    /// A directory. Only empty directories need an entry, because a path implies its parents.
+    Directory,
+}
+
+/// A directory with all its descendants. Its encoding is stored as an ordinary blob, whose hash names the directory.
+///
+/// Every path passes [`check_path`], and no path lies below a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tree(BTreeMap<String, TreeEntry>);
+
+/// The reason why a path or a tree is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TreeError {
+    #[error(
+        "invalid path {0:?}: use a relative path of at most {PATH_BYTES_MAX} bytes without `.`, `..` or backslashes"
+    )]
+    Path(String),
+    #[error("{0:?} is both a file and a directory")]
+    FileIsDirectory(String),
+    #[error("the blob is not a directory listing of at most {TREE_BYTES_MAX} bytes")]
+    Malformed,
+}
+
+/// Checks that `path` is relative and cannot leave the directory that it is joined to.
+///
+/// # Errors
+/// Returns [`TreeError::Path`] for an empty, absolute or overlong path, a `.` or `..` component, a backslash or a NUL.
+pub fn check_path(path: &str) -> Result<(), TreeError> {
+    let is_valid = path.len() <= PATH_BYTES_MAX
+        && !path.contains(['\0', '\\'])
+        && path.split('/').all(|name| !matches!(name, "" | "." | ".."));
+    if is_valid { Ok(()) } else { Err(TreeError::Path(path.chars().take(100).collect())) }
+}
+
+impl Tree {
+    /// Creates a tree from entries keyed by their path, with `/` as the separator.
+    ///
+    /// # Errors
+    /// Fails if a path is invalid or lies below a file.
+    pub fn new(entries: BTreeMap<String, TreeEntry>) -> Result<Self, TreeError> {
+        for path in entries.keys() {
+            check_path(path)?;
+            let mut parents = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
+            if let Some(file) = parents.find(|parent| matches!(entries.get(*parent), Some(TreeEntry::File(_)))) {
+                return Err(TreeError::FileIsDirectory(file.to_owned()));
+            }
+        }
+        Ok(Self(entries))
+    }
+
+    /// Returns the entries, sorted by path.
+    pub fn entries(&self) -> impl Iterator<Item = (&str, TreeEntry)> {
+        self.0.iter().map(|(path, entry)| (path.as_str(), *entry))
+    }
+
+    /// Returns the files, sorted by path.
+    pub fn files(&self) -> impl Iterator<Item = (&str, BlobRef)> {
+        self.entries().filter_map(|(path, entry)| match entry {
+            TreeEntry::File(blob) => Some((path, blob)),
+            TreeEntry::Directory => None,
+        })
+    }
+
+    /// Returns the canonical encoding.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        [TREE_MAGIC, &encode(&self.0)].concat()
+    }
+
+    /// Decodes and validates a tree.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not a canonical encoding, or as [`Self::new`] does.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, TreeError> {
+        let body = bytes.strip_prefix(TREE_MAGIC).ok_or(TreeError::Malformed)?;
+        Self::new(decode(body, TREE_BYTES_MAX).map_err(|_| TreeError::Malformed)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::{Component, Path};
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn valid_paths_stay_inside_their_directory(path in "[a./\\\\]{0,8}") {
+            if check_path(&path).is_ok() {
+                prop_assert!(Path::new(&path).components().all(|part| matches!(part, Component::Normal(_))));
+            }
+        }
+    }
+
+    #[test]
+    fn decoding_validates_paths() {
+        let file = TreeEntry::File(BlobRef::of(b"x"));
+        let decoded = |paths: &[&str]| {
+            Tree::from_bytes(&Tree(paths.iter().map(|path| ((*path).to_owned(), file)).collect()).to_bytes())
+        };
+        assert_eq!(decoded(&["a/b", "a/c"]).unwrap().files().count(), 2);
+        assert_eq!(decoded(&["a", "a/b"]), Err(TreeError::FileIsDirectory("a".to_owned())));
+        assert_eq!(decoded(&["../a"]), Err(TreeError::Path("../a".to_owned())));
+    }
+}

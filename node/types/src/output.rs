@@ -1,0 +1,112 @@
+//! The output archive: everything that one run of a program produced, in one blob.
+//!
+//! An archive is a 4-byte little-endian length, an [`OutputIndex`] of that length, and then the contents of stdout,
+//! stderr and each file, in this order and without padding. It can be written and read as a stream.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::{decode, encode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::blob::check_path;
+
+/// Maximum size of an encoded [`OutputIndex`], in bytes.
+pub const INDEX_BYTES_MAX: usize = 16 << 20;
+
+/// How a program ended. For a sandboxed job, this is the same on every host.
+#[derive(
+    Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema, thiserror::Error,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Exit {
+    /// The program returned or called `exit`.
+    #[error("exited with code {0}")]
+    Code(u8),
+    /// The program crashed. The text names the WebAssembly trap.
+    #[error("crashed: {0}")]
+    Trap(String),
+    #[error("ran out of fuel; look for an endless loop, or raise --fuel")]
+    OutOfFuel,
+    #[error("reached its output limit; split the input, or raise --max-output")]
+    OutputLimit,
+}
+
+impl Exit {
+    /// Returns the exit code that a shell would report for a native program: 128 plus SIGABRT, SIGXCPU or SIGXFSZ if
+    /// the program did not exit by itself.
+    #[must_use]
+    pub const fn code(&self) -> u8 {
+        match self {
+            Self::Code(code) => *code,
+            Self::Trap(_) => 134,
+            Self::OutOfFuel => 152,
+            Self::OutputLimit => 153,
+        }
+    }
+}
+
+/// The table of contents of an output archive.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct OutputIndex {
+    pub exit: Exit,
+    pub stdout_bytes: u64,
+    pub stderr_bytes: u64,
+    /// The size in bytes of each file in `/out`, by relative path. The contents follow in this order.
+    pub files: BTreeMap<String, u64>,
+}
+
+impl OutputIndex {
+    /// Returns the start of an archive: the length and the index.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        encode(&encode(self))
+    }
+
+    /// Reads the start of an archive and leaves `reader` at the first byte of stdout.
+    ///
+    /// # Errors
+    /// Fails if reading fails, the index is malformed, or a path could leave the output directory.
+    pub fn read(reader: &mut impl Read) -> io::Result<Self> {
+        let invalid = |error: &dyn std::fmt::Display| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("invalid output archive: {error}"))
+        };
+        let length = u32::deserialize_reader(reader)?;
+        let mut bytes = Vec::new();
+        reader.take(u64::from(length).min(INDEX_BYTES_MAX as u64)).read_to_end(&mut bytes)?;
+        let index: Self = decode(&bytes, INDEX_BYTES_MAX).map_err(|error| invalid(&error))?;
+        index.files.keys().try_for_each(|path| check_path(path)).map_err(|error| invalid(&error))?;
+        Ok(index)
+    }
+}
+
+/// Returns the archive of a program that wrote no files.
+#[must_use]
+pub fn archive(exit: Exit, stdout: &[u8], stderr: &[u8]) -> Vec<u8> {
+    let (stdout_bytes, stderr_bytes) = (stdout.len() as u64, stderr.len() as u64);
+    [&OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new() }.to_bytes(), stdout, stderr].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reader_stops_at_stdout() {
+        let bytes = archive(Exit::Code(3), b"out", b"error");
+        let mut rest = bytes.as_slice();
+        let index = OutputIndex::read(&mut rest).unwrap();
+        assert_eq!((index.exit.code(), index.stdout_bytes, rest), (3, 3, b"outerror".as_slice()));
+    }
+
+    #[test]
+    fn index_rejects_escaping_paths() {
+        for path in ["../x", "/etc/passwd", "a/../../x"] {
+            let files = BTreeMap::from([(path.to_owned(), 0)]);
+            let index = OutputIndex { exit: Exit::Code(0), stdout_bytes: 0, stderr_bytes: 0, files };
+            assert!(OutputIndex::read(&mut index.to_bytes().as_slice()).is_err(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Attached programs as processes: bytes, exit codes, signals, descendants, environment and allowlists.
+
+use std::{fs, thread};
+
+use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
+use mesh30k_api::councils::CouncilRequest;
+use mesh30k_arrival_core::council::{Absence, MemberState};
+use mesh30k_client::{ApiClient, councils};
+use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use rustix::process::Signal;
+
+use super::shell_at;
+
+const PAYLOAD_BYTES_MAX: usize = 2 << 20;
+
+/// Starts a daemon that leaves the process group, loses its parent, ignores SIGTERM and keeps stdout open.
+const DAEMON: &str = r#"(setsid sh -c 'trap "" TERM; echo $$ > daemon.pid; exec sleep 600' &)
+until test -s daemon.pid; do sleep 0.05; done"#;
+
+/// The agents' node, and a shell that uses it.
+struct Host {
+    shell: Shell,
+    owner: ApiClient,
+}
+
+#[test]
+fn attached_programs_behave_like_local_ones() {
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(2, 1, 4);
+    let token = format!("Bearer m30k_{}", "5a".repeat(24));
+    let shell = shell_at(home.path(), &mesh, 2).with("OPENAI_API_KEY", &token).with("HARMLESS", "m30k_fan");
+    let host = Host { shell, owner: mesh.api(2).as_owner().unwrap() };
+    let remote = shell_at(home.path(), &mesh, 1);
+    bytes_and_exit_codes_arrive_unchanged(&host, &remote);
+    environment_has_no_token(&host);
+    daemon_neither_delays_the_answer_nor_survives(&host);
+    for signal in [Signal::INT, Signal::KILL] {
+        stopped_program_gets_sigterm_then_sigkill(&host, signal);
+    }
+    allowlist_holds_for_tasks_and_councils(&mut mesh, &host, &remote);
+}
+
+impl Host {
+    fn attach(&self, name: &str, options: &str, script: &str) -> Background {
+        fs::write(self.shell.home().join(format!("{name}.sh")), script).unwrap();
+        let command = format!("exec mesh30k agent attach {name} --no-trial {options} -- sh {name}.sh");
+        let attached = self.shell.paste(name, &command);
+        attached.wait_for("is ready");
+        attached
+    }
+
+    fn row(&self, name: &str) -> AttachedRow {
+        self.owner.get(&format!("/v1/agents/{name}")).unwrap()
+    }
+
+    fn file(&self, name: &str) -> String {
+        fs::read_to_string(self.shell.home().join(name)).unwrap_or_default()
+    }
+
+    /// Returns whether the process whose id is in this file is running.
+    fn is_running(&self, pid_file: &str) -> bool {
+        let pid: u32 = self.file(pid_file).trim().parse().unwrap();
+        fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+    }
+}
+
+fn trial(owner: &ApiClient, name: &str, input: &[u8]) -> Result<Vec<u8>, String> {
+    let answer = owner.post(&format!("/v1/agents/{name}/trial"), &TrialRequest { input: input.to_vec() });
+    answer.map(|answer: TrialAnswer| answer.output).map_err(|error| error.to_string())
+}
+
+fn wait_found(shell: &Shell, row: &AttachedRow) {
+    wait_until("the other node shows the full name", OUTCOME_TIMEOUT, || {
+        let found = shell.run_ok("mesh find --capability attached");
+        if found.contains(&row.full_name()) { Ok(()) } else { Err(found) }
+    });
+}
+
+fn bytes_and_exit_codes_arrive_unchanged(host: &Host, remote: &Shell) {
+    let _agents = [host.attach("copy", "", "cat"), host.attach("fussy", "", "echo partial; echo no good >&2; exit 3")];
+    let binary = Vec::from_iter((0..=u8::MAX).cycle().take(PAYLOAD_BYTES_MAX));
+    for input in [&b""[..], &b"a\tb\r\n\n"[..], &binary[..], &vec![0; PAYLOAD_BYTES_MAX][..]] {
+        assert!(trial(&host.owner, "copy", input).unwrap() == input, "{} bytes", input.len());
+    }
+    let refused = trial(&host.owner, "copy", &vec![b'x'; PAYLOAD_BYTES_MAX + 1]).unwrap_err();
+    assert!(refused.contains("the limit is 2097152"), "{refused}");
+
+    fs::write(host.shell.home().join("binary"), &binary).unwrap();
+    ["copy", "fussy"].into_iter().for_each(|name| wait_found(remote, &host.row(name)));
+    let copied = remote.paste("copied", "mesh30k task run copy --input binary > copy\ncmp binary copy").ended();
+    assert_eq!(copied.code, Some(0), "{copied:?}");
+    let failed = remote.run(&["task", "run", "fussy", "--text", "?"]);
+    assert!(failed.code == Some(3) && failed.stderr.contains("no good"), "{failed:?}");
+}
+
+fn environment_has_no_token(host: &Host) {
+    let _agent = host.attach("spy", "", "env");
+    let variables = String::from_utf8(trial(&host.owner, "spy", b"").unwrap()).unwrap();
+    assert!(variables.contains("HARMLESS=m30k_fan"));
+    assert!(!variables.contains("OPENAI_API_KEY") && !variables.contains("MESH30K_PASSPHRASE"));
+}
+
+fn daemon_neither_delays_the_answer_nor_survives(host: &Host) {
+    let _agent = host.attach("forker", "", &format!("{DAEMON}\necho answer"));
+    assert_eq!(trial(&host.owner, "forker", b"").unwrap(), b"answer\n");
+    assert!(!host.is_running("daemon.pid"));
+}
+
+/// Sends `signal` to `agent attach` while its program runs. The program notes SIGTERM but does not exit.
+fn stopped_program_gets_sigterm_then_sigkill(host: &Host, signal: Signal) {
+    for file in ["daemon.pid", "program.pid", "signals"] {
+        fs::write(host.shell.home().join(file), "").unwrap();
+    }
+    let name = format!("stubborn{}", signal.as_raw());
+    let stubborn = "trap 'echo TERM > signals' TERM; echo $$ > program.pid; while true; do sleep 1; done 2> /dev/null";
+    let agent = host.attach(&name, "", &format!("{DAEMON}\n{stubborn}"));
+    let owner = host.owner.clone();
+    thread::spawn(move || trial(&owner, &name, b""));
+    wait_until("the program runs", OUTCOME_TIMEOUT, || {
+        if host.file("program.pid").is_empty() { Err(agent.said()) } else { Ok(()) }
+    });
+    agent.signal(signal);
+    wait_until("the program and its daemon have ended", OUTCOME_TIMEOUT, || {
+        match ["program.pid", "daemon.pid"].map(|file| host.is_running(file)) {
+            [false, false] => Ok(()),
+            running => Err(format!("{running:?}")),
+        }
+    });
+    assert_eq!(host.file("signals"), "TERM\n");
+}
+
+fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remote: &Shell) {
+    let operator = mesh.wallet("operator", 1);
+    let _private = host.attach("private", "--allow owner", "echo called >> calls; echo yes");
+    let _shared = host.attach("shared", &format!("--allow {}", operator.account()), "echo yes");
+    let [private, shared] = ["private", "shared"].map(|name| host.row(name));
+    let listed = host.shell.run_ok("agent list");
+    assert!(listed.contains(&private.full_name()) && listed.contains(&format!("owner, {}", operator.account())));
+    [&private, &shared].into_iter().for_each(|row| wait_found(remote, row));
+
+    let refused = remote.run(&["task", "run", &private.full_name(), "--text", "?", "--timeout", "20s"]);
+    assert_eq!(refused.code, Some(125), "{refused:?}");
+    let agents = vec![private.agent, shared.agent];
+    let request = CouncilRequest { question: "?".to_owned(), agents, ..CouncilRequest::default() };
+    let council = councils::convene(&operator, None, &request).unwrap().council;
+    let members = councils::wait(operator.client(), council).unwrap().members;
+    let is_refused = |agent| {
+        members.iter().find(|member| member.agent == agent).unwrap().state == MemberState::Absent(Absence::NotAllowed)
+    };
+    assert!(is_refused(private.agent) && !is_refused(shared.agent), "{members:?}");
+    assert_eq!(host.file("calls"), "");
+    assert_eq!(host.shell.run_ok("task run private --text ?"), "yes\n");
+
+    mesh.stop(2);
+    mesh.restart(2);
+    let restarted = || host.owner.get::<AttachedRow>("/v1/agents/shared").map_err(|error| error.to_string());
+    assert_eq!(wait_until("the node is back", OUTCOME_TIMEOUT, restarted).allow, shared.allow);
+}
