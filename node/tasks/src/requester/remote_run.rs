@@ -8,10 +8,10 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_sandbox::archive_bytes_max;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
 use mesh30k_tasks_core::funds::Need;
 use mesh30k_tasks_core::order::{Order, RunId, Signed, Work, fuel_for, job_energy_mj_max};
-use mesh30k_types::output::INDEX_BYTES_MAX;
 use mesh30k_types::skill::Skill;
 use tokio::time::sleep;
 
@@ -178,7 +178,7 @@ impl RemoteRun {
             Work::Job(job) => {
                 let is_plausible =
                     fuel <= job.limits.fuel && energy_mj <= job_energy_mj_max(fuel) && delivery.usage.is_none();
-                (is_plausible, job.limits.output_bytes.saturating_add(INDEX_BYTES_MAX as u64))
+                (is_plausible, archive_bytes_max(&job.limits))
             }
             Work::Call(call) => {
                 let most = self.usage_max(size);
