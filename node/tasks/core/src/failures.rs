@@ -68,7 +68,7 @@ impl Failures {
         self.runs(part, on).unwrap_or(0) == 0
     }
 
-    /// Returns whether a part has only had transient failures on a candidate. Another attempt there is not news.
+    /// Returns whether a part has only had transient failures on a candidate. The timeline omits such retries.
     #[must_use]
     pub fn is_repeating(&self, part: u32, on: CandidateId) -> bool {
         self.runs(part, on) == Some(0)

@@ -75,7 +75,7 @@ mod tests {
 
     const REQUESTER: AccountId = AccountId([1; 20]);
     const HOST: AccountId = AccountId([2; 20]);
-    const STRANGER: AccountId = AccountId([3; 20]);
+    const OTHER: AccountId = AccountId([3; 20]);
 
     type Change = fn(&mut Backing, &mut Order);
 
@@ -117,12 +117,12 @@ mod tests {
             (|backing, order| (backing.payee, order.limit) = (Some(HOST), Uftns::ZERO), "agreed price"),
             (|backing, _| backing.escrow.status = EscrowStatus::Refunded, "closed"),
             (|backing, _| backing.now = backing.deadline, "closed"),
-            (|backing, _| (backing.escrow.opener, backing.escrow.manager) = (STRANGER, STRANGER), "not managed"),
+            (|backing, _| (backing.escrow.opener, backing.escrow.manager) = (OTHER, OTHER), "not managed"),
             (|_, order| order.slot.index = 8, "no unpaid part"),
             (|backing, _| backing.escrow.released = vec![0b1000], "no unpaid part"),
             (|backing, _| backing.escrow.module = Hash::ZERO, "another program"),
             (|_, order| order.limit = Uftns(11), "pays at most"),
-            (|backing, _| backing.payee = Some(STRANGER), "pays only"),
+            (|backing, _| backing.payee = Some(OTHER), "pays only"),
         ];
         for (change, words) in unpayable {
             assert!(admit(change).unwrap_err().to_string().contains(words), "{words}");

@@ -22,13 +22,13 @@ use crate::wire::{Delivery, INLINE_BYTES_MAX, SealedOutput};
 /// How long a requester may fetch an encrypted output.
 const TICKET_VALID: Duration = Duration::from_secs(6 * 3_600);
 
-/// Produces deliveries.
-pub(super) struct Courier {
+/// Builds the [`Delivery`] of a finished run.
+pub(super) struct DeliveryBuilder {
     services: Arc<Services>,
     agent_keys: AgentKeys,
 }
 
-impl Courier {
+impl DeliveryBuilder {
     pub(super) fn new(services: Arc<Services>) -> Self {
         Self { agent_keys: AgentKeys::new(Arc::clone(&services.identity)), services }
     }

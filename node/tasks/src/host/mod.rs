@@ -30,7 +30,7 @@ use mesh30k_types::job::MOUNTS_MAX;
 use tokio::time::{sleep, timeout};
 
 use self::admission::Backing;
-use self::delivery::Courier;
+use self::delivery::DeliveryBuilder;
 use self::run::{Outcome, Run, Terms};
 pub use self::runs::HostedPart;
 use self::runs::Runs;
@@ -59,13 +59,13 @@ const DELIVERIES_MAX: u32 = 4;
 pub(crate) struct Host {
     services: Arc<Services>,
     executor: Arc<Executor>,
-    courier: Courier,
+    builder: DeliveryBuilder,
     runs: Mutex<Runs>,
 }
 
 impl Host {
     pub(crate) fn new(services: Arc<Services>, executor: Arc<Executor>) -> Self {
-        Self { courier: Courier::new(Arc::clone(&services)), services, executor, runs: Mutex::default() }
+        Self { builder: DeliveryBuilder::new(Arc::clone(&services)), services, executor, runs: Mutex::default() }
     }
 
     /// Returns this host's price and load, and how much of a task's shared files it lacks.
@@ -200,7 +200,7 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
         }
         let run = Arc::new(Run::new(key, from.account, request.work.clone(), rate, terms));
         runs.insert(&run, self.services.sandbox.load().slots)?;
-        spawn("task-run", Arc::clone(self).attend(Arc::clone(&run), request));
+        spawn("task-run", Arc::clone(self).supervise(Arc::clone(&run), request));
         Ok(run)
     }
 
@@ -243,7 +243,7 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
     }
 
     /// Carries out a run, and keeps its result until it is paid or abandoned.
-    async fn attend(self: Arc<Self>, run: Arc<Run>, request: RunRequest) {
+    async fn supervise(self: Arc<Self>, run: Arc<Run>, request: RunRequest) {
         let agent = request.order.message.agent;
         let running = self.services.running.enter(agent);
         let outcome = tokio::select! {
@@ -328,7 +328,7 @@ if payer == from.account && paid.receipt.report.host == services.me() && release
             return Ok(TaskAnswer::Done(Box::new(delivery.clone())));
         }
         let delivered = if run.deliveries.fetch_add(1, Ordering::Relaxed) < DELIVERIES_MAX {
-            self.courier.deliver(run, terms, &finished, fetch_us).await
+            self.builder.deliver(run, terms, &finished, fetch_us).await
         } else {
             Err(TaskRefusal::Failed(format!("the result was delivered {DELIVERIES_MAX} times without payment")))
         };
